@@ -7,11 +7,18 @@ ahead. So the member notices a full disk while it still has space for votes and 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import Final
 
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, File, Files
 from sybline.storage.log.records import SCAN_BYTES, encode_batch_mark, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, RESERVE_NAME, Segment, with_allocation
+
+# The first write to an allocated block changes the file system's own tables, and its sync takes two or three times as
+# long. So a small write that reaches such blocks takes zeros along, and spares the next writes that time.
+ZEROS_AHEAD_BYTES: Final = 256 * 1024
+SMALL_WRITE_BYTES: Final = ZEROS_AHEAD_BYTES // 4
+_ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
 
 
 class SegmentWriter:
@@ -38,6 +45,7 @@ class SegmentWriter:
         self._segment_bytes = segment_bytes
         self._announce = announce
         self._named = named
+        self._zeros_due = 0  # a small write that ends beyond this offset of the tail takes zeros along
         self._reserve: File | None = None
         self._reserve_path: Path | None = None
         self.is_full = False  # the last reserve could not be allocated
@@ -51,8 +59,15 @@ class SegmentWriter:
         """Write to the tail that all of it is durable, if there is space for that."""
         mark_durable(self._file, tail)
 
-    def append(self, offset: int, parts: Sequence[bytes]) -> None:
-        """Write after the valid bytes of the tail, and sync."""
+    def append(self, offset: int, parts: Sequence[bytes], *, allocated: int) -> None:
+        """Write after the valid bytes of the tail, and sync. `allocated`: the space that is reserved for the tail."""
+        size = sum(map(len, parts))
+        end = offset + size
+        if size > SMALL_WRITE_BYTES:  # otherwise a few small writes between large ones would double the disk's work
+            self._zeros_due = max(self._zeros_due, end + SMALL_WRITE_BYTES)
+        elif self._zeros_due < end < allocated:
+            self._zeros_due = min(end + ZEROS_AHEAD_BYTES, allocated)
+            parts = (*parts, _ZEROS[: self._zeros_due - end])
         self._file.write_at(offset, parts)
         self._file.sync()
 
@@ -68,7 +83,7 @@ class SegmentWriter:
         self._files.sync_directory(path.parent)
         self._named()
         self._file.close()
-        self._file = file
+        self._file, self._zeros_due = file, 0
         self._sequence = segment.header.sequence
 
     def prepare_reserve(self, directory: Path) -> bool:

@@ -362,7 +362,7 @@ class SegmentedLog(ABC):
         if batch.starts_segment:
             self._writer.start_segment(batch.segment, parts)
         else:
-            self._writer.append(batch.offset, parts)
+            self._writer.append(batch.offset, parts, allocated=batch.segment.header.allocated)
         self._writer.prepare_reserve(self._path)
 
     def retry_reserve(self) -> bool:
