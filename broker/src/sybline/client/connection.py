@@ -32,6 +32,7 @@ IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # in the metadata: a message wit
 _IN_LOG: Final = ("syb-session-in-log", "true")
 REPEATED: Final = ("syb-repeated", "true")  # GetMessages begins with the messages that the session leases already
 _CALL_S_MIN: Final = 0.001
+_HEAP_BYTES: Final = 4 * limits.MIB  # more than a frame has
 _SESSION_KEYS: Final = ("username", "syb-token")  # in the headers of the answer to a login
 _THIS_MACHINE: Final = ("localhost:", "127.", "[::1]:")  # never reached through a proxy
 # A lost node closes no connection. Without pings, calls to it would fail for a quarter of an hour.
@@ -357,6 +358,7 @@ def _open_channel(address: str, access: Access) -> Any:
         # Its own provision for forks does not cover asyncio, and ends some children.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         _uses_grpc = True
+        _keep_frames_in_heap()
         return _open_grpc_channel(address, access)
     try:
         from sybline.client.http2 import Http2Channel
@@ -364,6 +366,15 @@ def _open_channel(address: str, access: Access) -> Any:
         text = "gRPC hangs in a process whose parent used it: connect in the child alone, or install h2"
         raise BrokerError(text, "FORKED") from error
     return Http2Channel(address, access)
+
+
+def _keep_frames_in_heap() -> None:
+    """Let glibc use the memory of one frame for the next, which brings a tenth more large messages a second.
+
+    It returns free memory to the system beyond twice the largest buffer that the program has freed, and a frame is in
+    memory twice. So without this buffer, whose pages are never touched, each frame would need new pages.
+    """
+    bytes(_HEAP_BYTES)
 
 
 def _open_grpc_channel(address: str, access: Access) -> grpc.aio.Channel:

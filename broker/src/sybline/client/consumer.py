@@ -78,11 +78,13 @@ class Message(Delivered):
 
     def _answer(self, ids: list[int]) -> None:
         if not self._request:
+            stream = self._stream
             self._consumer = None
-            self._request = self._stream.requests + 1
+            self._request = stream.requests + 1
+            stream.answered_bytes += len(self.body)
+            if not ids:  # otherwise an earlier answer has said so
+                stream.has_news.set()
             ids.append(self.id)
-            self._stream.answered_bytes += len(self.body)
-            self._stream.has_news.set()
 
     async def __aenter__(self) -> "Message":
         return self
@@ -90,7 +92,10 @@ class Message(Delivered):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.leave_block(kind)
+        if kind is None:
+            self._answer(self._stream.done)  # as `leave_block` does, with two calls less for each message
+        else:
+            self.leave_block(kind)
 
     def leave_block(self, kind: type[BaseException] | None) -> None:
         """Answer at the end of a block. `kind`: of what it raised."""
@@ -232,7 +237,7 @@ class Consumer:
         while True:
             while subscription.messages:
                 message = subscription.messages.popleft()
-                if not message.is_lost:
+                if not message._stream.is_over:  # otherwise it is lost
                     message._consumer = self
                     return message
             subscription.begin()
