@@ -14,11 +14,15 @@ PREFETCH = 10_000  # messages that a consumer may hold; the same for all brokers
 STOP_S = 10.0
 
 
-class Program(Protocol):
+class Publisher(Protocol):
     """A program's connection to a broker, for one queue."""
 
     async def publish(self, body: bytes) -> None:
         """Return once the broker has confirmed the message."""
+
+
+class Program(Publisher, Protocol):
+    """A publisher that also sends without waiting, and consumes."""
 
     async def publish_many(self, bodies: Iterable[bytes]) -> None:
         """Send without waiting for each confirm; return once the broker has confirmed all."""
@@ -52,6 +56,9 @@ class Broker(Protocol):
 
     def connect(self, queue: str) -> contextlib.AbstractAsyncContextManager[Program]:
         """Connect with the broker's Python client."""
+
+    def connect_caller(self, queue: str) -> contextlib.AbstractAsyncContextManager[Publisher]:
+        """Connect with a client that makes one call for each message."""
 
     async def address(self, queue: str) -> str:
         """Return where clients reach the member that leads the queue."""

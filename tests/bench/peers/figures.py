@@ -55,6 +55,19 @@ def _awaiting(tasks: int) -> Measurement:
     return measure
 
 
+def _calling(programs: int) -> Measurement:
+    """Return a measurement of programs with a connection each, which make one call for each message."""
+
+    async def measure(broker: Broker, queue: str, seconds: float) -> tuple[float, ...]:
+        body = random.randbytes(1024)
+        async with contextlib.AsyncExitStack() as connections:
+            callers = [await connections.enter_async_context(broker.connect_caller(queue)) for _ in range(programs)]
+            timed = await closed_loop(lambda number: callers[number].publish(body), in_flight=programs, seconds=seconds)
+        return (timed.rate,)
+
+    return measure
+
+
 def _sending(low: int, high: int) -> Measurement:
     """Return a measurement of one task that sends bodies of `low` to `high` bytes without waiting."""
 
@@ -141,6 +154,7 @@ FIGURES = (
     Figure("tasks-8", (Row("8 publishers that await each OK", "/s"),), _awaiting(8)),
     Figure("tasks-64", (Row("64 of them", "/s"),), _awaiting(64)),
     Figure("tasks-1024", (Row("1,024 of them", "/s"),), _awaiting(1024)),
+    Figure("calls-8", (Row("8 programs that make one call for each message", "/s"),), _calling(8)),
     Figure("send-1k", (Row("one program that sends without waiting, 1 KiB", "/s"),), _sending(1024, 1024)),
     Figure("send-100", (Row("… 100 B", "/s"),), _sending(100, 100)),
     Figure("send-random-1k", (Row("… 0.5 to 1.5 KiB at random", "/s"),), _sending(512, 1536)),

@@ -112,6 +112,8 @@ class JetStream:
         async with self._context(await self.address(queue)) as context:
             yield JetStreamProgram(context, queue, self._subscribing)
 
+    connect_caller = connect
+
 
 async def _raised_anyway(_: Exception) -> None:
     """Keep the client from printing errors that its calls raise as well."""

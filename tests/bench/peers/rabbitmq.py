@@ -119,6 +119,8 @@ class RabbitMQ:
             await channel.set_qos(prefetch_count=PREFETCH)
             yield RabbitMQProgram(channel, await _declare(channel, queue))
 
+    connect_caller = connect
+
 
 def _url(port: int) -> str:
     return f"amqp://guest:guest@127.0.0.1:{port}/"

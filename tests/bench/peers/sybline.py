@@ -7,8 +7,8 @@ from urllib.parse import quote
 
 import sybline
 from sybline.v1 import mq_pb2
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Program
-from tests.support.client import logged_in
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Program, Publisher
+from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 
 QUEUE_SIZE = 2_000_000_000
@@ -53,6 +53,22 @@ class Sybline:
     async def connect(self, queue: str) -> AsyncIterator[Program]:
         async with sybline.connect(self._leader, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             yield SyblineProgram(broker, queue)
+
+    @contextlib.asynccontextmanager
+    async def connect_caller(self, queue: str) -> AsyncIterator[Publisher]:
+        async with await logged_in(self._leader) as client:
+            yield OriginalProgram(client, queue)
+
+
+class OriginalProgram:
+    """A program that uses the original API."""
+
+    def __init__(self, client: Client, queue: str) -> None:
+        self._client = client
+        self._queue = queue
+
+    async def publish(self, body: bytes) -> None:
+        await self._client.publish(self._queue, body)
 
 
 class SyblineProgram:

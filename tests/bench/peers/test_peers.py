@@ -47,6 +47,8 @@ class MemoryBroker:
     async def connect(self, queue: str) -> AsyncIterator[Program]:
         yield self
 
+    connect_caller = connect
+
     async def publish(self, body: bytes) -> None:
         await asyncio.sleep(0)
         self.waiting.put_nowait(body)
@@ -61,7 +63,8 @@ class MemoryBroker:
 
 
 @pytest.mark.parametrize(
-    ("name", "leaves_some"), [("one", True), ("send-100", True), ("latency", False), ("backlog", False)]
+    ("name", "leaves_some"),
+    [("one", True), ("calls-8", True), ("send-100", True), ("latency", False), ("backlog", False)],
 )
 async def test_a_figure_has_a_value_for_each_row_and_consumes_exactly_what_there_is(
     name: str, leaves_some: bool

@@ -35,6 +35,11 @@ type program interface {
 	close()
 }
 
+// A caller is a program whose publish joins messages, and which can also make one call for each.
+type caller interface {
+	call(body []byte) error
+}
+
 var brokers = map[string]func(address, queue string) (program, error){
 	"jetstream": connectJetStream,
 	"rabbitmq":  connectRabbitMQ,
@@ -46,6 +51,7 @@ type measurement func(connect func() program, duration time.Duration) []float64
 var figures = map[string]measurement{
 	"one":             awaiting(1),
 	"tasks-8":         awaiting(8),
+	"calls-8":         calling(8),
 	"tasks-64":        awaiting(64),
 	"tasks-1024":      awaiting(1024),
 	"send-1k":         sending(1024, 1024),
@@ -92,8 +98,7 @@ func awaiting(tasks int) measurement {
 	return func(connect func() program, duration time.Duration) []float64 {
 		client := connect()
 		defer client.close()
-		publishFor(client, tasks, min(duration/4, time.Second/2))
-		times, took := publishFor(client, tasks, duration)
+		times, took := warmAndPublish(slices.Repeat([]publish{client.publish}, tasks), duration)
 		if tasks == 1 {
 			return []float64{percentile(times, 50)}
 		}
@@ -101,18 +106,43 @@ func awaiting(tasks int) measurement {
 	}
 }
 
-func publishFor(client program, tasks int, duration time.Duration) ([]time.Duration, time.Duration) {
+// calling measures programs with a connection each, which make one call for each message and await its OK.
+func calling(programs int) measurement {
+	return func(connect func() program, duration time.Duration) []float64 {
+		var calls []publish
+		for range programs {
+			client := connect()
+			defer client.close()
+			call := client.publish
+			if joining, ok := client.(caller); ok {
+				call = joining.call
+			}
+			calls = append(calls, call)
+		}
+		times, took := warmAndPublish(calls, duration)
+		return []float64{float64(len(times)) / took.Seconds()}
+	}
+}
+
+type publish func(body []byte) error
+
+func warmAndPublish(tasks []publish, duration time.Duration) ([]time.Duration, time.Duration) {
+	publishFor(tasks, min(duration/4, time.Second/2))
+	return publishFor(tasks, duration)
+}
+
+func publishFor(tasks []publish, duration time.Duration) ([]time.Duration, time.Duration) {
 	body := randomBody(1024, 1024)
 	var all []time.Duration
 	var lock sync.Mutex
 	var running sync.WaitGroup
 	start := time.Now()
-	for range tasks {
+	for _, publish := range tasks {
 		running.Go(func() {
 			var times []time.Duration
 			for time.Since(start) < duration {
 				began := time.Now()
-				check(client.publish(body))
+				check(publish(body))
 				times = append(times, time.Since(began))
 			}
 			lock.Lock()

@@ -169,6 +169,13 @@ func (p *syblineProgram) confirmed(f *frame) error {
 
 func (p *syblineProgram) publish(body []byte) error { return p.confirmed(p.add(body)) }
 
+// call publishes as clients of the original API do.
+func (p *syblineProgram) call(body []byte) error {
+	message := &sybline.MessageInfo{RoutingKey: p.queue, Data: body}
+	_, err := sybline.NewMQEndpointsClient(p.connection).SubmitMessage(p.session, message)
+	return err
+}
+
 func (p *syblineProgram) publishMany(next func() []byte) error {
 	var last *frame
 	for body := next(); body != nil; body = next() {
