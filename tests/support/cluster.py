@@ -413,20 +413,7 @@ def http_get(url: str, context: ssl.SSLContext | None) -> tuple[int, str]:
 
 def _clean_environment() -> dict[str, str]:
     """Return what a child needs of ours, without settings that would reach the broker."""
-    kept = (
-        "PATH",
-        "HOME",
-        "LANG",
-        "LC_ALL",
-        "TMPDIR",
-        "VIRTUAL_ENV",
-        "PYTHONHASHSEED",
-        "LAZY",
-        "INLINE",
-        "X1",
-        "X2",
-        "X3",
-    )
+    kept = ("PATH", "HOME", "LANG", "LC_ALL", "TMPDIR", "VIRTUAL_ENV", "PYTHONHASHSEED")
     return {name: os.environ[name] for name in kept if name in os.environ}
 
 
