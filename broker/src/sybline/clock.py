@@ -17,9 +17,7 @@ class Clock(Protocol):
 class SystemClock:
     """The clocks of this machine."""
 
-    def monotonic_s(self) -> float:
-        """Return the kernel's monotonic clock, in seconds."""
-        return time.monotonic()
+    monotonic_s = staticmethod(time.monotonic)  # a publish reads it twenty times
 
     def wall_ms(self) -> int:
         """Return wall-clock milliseconds since 1970."""

@@ -6,7 +6,6 @@ log makes this right: a Checkout leases what is ready when it is applied. If it 
 refused or another consumer was faster, its consumer waits as before.
 """
 
-from collections import Counter
 from collections.abc import Callable
 from math import ceil
 
@@ -24,7 +23,7 @@ class EarlyLeases:
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
         self._takers: dict[str, dict[Take, None]] = {}  # in order: those that took messages last are at the end
-        self._coming = Counter[str]()  # messages since the last piece, of queues that have takers
+        self._coming: dict[str, int] = {}  # messages since the last piece, of queues that have takers
 
     def offer(self, queue: str, take: Take) -> None:
         """Call `take` when messages are published to the queue, until it returns 0 or is withdrawn."""
@@ -42,20 +41,20 @@ class EarlyLeases:
         """Count the messages of a publish, if a consumer here can take them."""
         if not self._takers or not isinstance(command, Enqueue):
             return
-        messages = Counter[int]()
+        messages = [0] * len(command.routing_keys)
         for run in command.runs:
             messages[run.key_number] += run.count
         machine = self._machine()
         for number, key in enumerate(command.routing_keys):
             for queue in machine.queues_of(key) or ():
                 if queue in self._takers:
-                    self._coming[queue] += messages[number]
+                    self._coming[queue] = self._coming.get(queue, 0) + messages[number]
 
     def leaving(self, add: Add) -> None:
         """Share the messages that were published since the last call among as many consumers, at most."""
         if not self._coming:
             return
-        coming, self._coming = self._coming, Counter()
+        coming, self._coming = self._coming, {}
         for queue, messages in coming.items():
             takers = self._takers.pop(queue, {})
             served: dict[Take, None] = {}

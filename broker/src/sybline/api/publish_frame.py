@@ -10,6 +10,8 @@ from itertools import accumulate, chain, groupby, repeat
 from operator import attrgetter, mul
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sybline import limits
 from sybline.api.error_texts import CallError, forget_origin
 from sybline.api.validation import check_body_size, invalid
@@ -33,9 +35,10 @@ class RefusedMessages(NamedTuple):
     why: CallError
 
 
-class FrameContent(NamedTuple):
+class FrameContent(Struct, frozen=True):
     """A frame that was read."""
 
+    keys: tuple[str, ...]
     rows: list[EnqueueRun]  # as they came
     refused: list[RefusedMessages]  # malformed ones, in order; the state machine does not get them
     runs: list[EnqueueRun]  # the others, as they are stored
@@ -58,7 +61,8 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     Raises:
         CallError: the columns do not describe messages.
     """
-    _check_keys(request.routing_keys)
+    keys = tuple(request.routing_keys[:])
+    _check_keys(keys)
     rows = _read_rows(request, len(bodies))
     has_headers = request.headers or request.header_numbers
     headers = _read_headers(request, len(rows)) if has_headers else None
@@ -71,7 +75,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     columns = NO_HEADERS
     if headers is not None:
         columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
-    return FrameContent(rows, refused, *join_rows(runs), bodies, columns)
+    return FrameContent(keys, rows, refused, *join_rows(runs), bodies, columns)
 
 
 def _check_keys(keys: Sequence[str]) -> None:
@@ -85,9 +89,10 @@ def _check_keys(keys: Sequence[str]) -> None:
 
 
 def _read_rows(request: pb.PublishRequest, bodies_bytes: int) -> list[EnqueueRun]:
-    sizes, rows = request.sizes, len(request.sizes)
-    numbers: Sequence[int] = request.key_numbers or [0] * rows
-    counts: Sequence[int] = request.counts or [1] * rows
+    sizes = request.sizes[:]  # as lists, because protobuf's columns are slow to read again and again
+    rows = len(sizes)
+    numbers = request.key_numbers[:] or [0] * rows
+    counts = request.counts[:] or [1] * rows
     if not rows or len(numbers) != rows or len(counts) != rows:
         raise invalid("sizes", "columns of {}, {} and {} rows do not fit", rows, len(numbers), len(counts))
     if max(numbers) >= len(request.routing_keys):

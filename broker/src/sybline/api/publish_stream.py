@@ -148,7 +148,7 @@ class PublishStream:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         command = EnqueueFrame(
             self._call.caller,
-            tuple(request.routing_keys),
+            content.keys,
             tuple(content.runs),
             content.bodies,
             producer=request.producer,
@@ -213,7 +213,10 @@ class PublishStream:
 
 
 def _encode(confirmed: int, refused: Sequence[RefusedMessages]) -> bytes:
-    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, refused)).SerializeToString()
+    response = pb.PublishResponse(confirmed=confirmed)
+    if refused:
+        response.refusals.extend(map(_show, refused))
+    return response.SerializeToString()
 
 
 def _show(refused: RefusedMessages) -> pb.PublishRefusal:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import ClassVar, Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 FIRST: Final = 1  # of the first release, whose members say nothing of versions
 KNOWN: Final = 2  # the newest version that this program knows
@@ -44,16 +44,15 @@ def needed_by(value: Stored) -> int:
 
 def trimmed(value: Stored) -> Stored | list[object]:
     """Return what to encode for a value: the value itself, or its fields without those at the end that are not used."""
-    names = value.__struct_fields__
-    written = len(names)
+    unused = 0
     for field in reversed(_later_fields(type(value))):
         if getattr(value, field.name) != field.default:
             break
-        written -= 1
-    if written == len(names):
+        unused += 1
+    if not unused:
         return value
-    tag = value.__struct_config__.tag
-    return [*(() if tag is None else (tag,)), *(getattr(value, name) for name in names[:written])]
+    tag, fields = value.__struct_config__.tag, structs.astuple(value)[:-unused]
+    return list(fields) if tag is None else [tag, *fields]
 
 
 class _LaterField(NamedTuple):

@@ -11,7 +11,6 @@ offset  bytes
 
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
 import msgspec
 
@@ -34,8 +33,7 @@ class UnknownCommand(UnknownFormat):
     """The bytes are a command of a later version."""
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(msgspec.Struct, frozen=True, gc=False):
     """The header of a command."""
 
     now_ms: int

@@ -84,6 +84,7 @@ class RaftCore(LibraryNode):
         self.member = member
         self.journal = journal
         self.clock = clock
+        self.now_s = clock.monotonic_s
         self.rng = rng
         self.timing = timing
         self.configurations = _recovered(journal)
@@ -104,10 +105,6 @@ class RaftCore(LibraryNode):
         super().__init__(
             member=member, others=list(self.others), journal=journal, send=send, proposals_max=PROPOSALS_MAX
         )
-
-    def now_s(self) -> float:
-        """Return the monotonic time."""
-        return self.clock.monotonic_s()
 
     def election_timeout_s(self) -> float:
         """Return the next randomised election time-out."""

@@ -9,7 +9,7 @@ import struct
 from enum import IntEnum
 from typing import Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
@@ -200,6 +200,9 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return the kind and the body of a frame in parts: large entries are not copied."""
     if isinstance(message, Append):
         return _APPEND_KIND, *_encode_append(message)
+    if type(message) in _BY_TYPE:
+        kind, layout = _BY_TYPE[type(message)]
+        return kind, layout.pack(*structs.astuple(message))
     return _encode_one(message)
 
 
@@ -227,9 +230,7 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
             head = _READ_REPLY.pack(message.request, message.index)
             return _READ_REPLY_KIND, head + message.answer
         case _:
-            kind, layout = _BY_TYPE[type(message)]
-            fields = (getattr(message, name) for name in message.__struct_fields__)
-            return kind, layout.pack(*fields)
+            raise AssertionError(f"{type(message).__name__} has no encoding")
 
 
 def decode(kind: int, body: bytes | memoryview) -> Message:
