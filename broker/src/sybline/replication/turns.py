@@ -60,4 +60,5 @@ class Turns:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_s = at_s
-        self._timer = self._loop.call_later(max(0.0, at_s - now_s), self._ring)
+        # uvloop rounds to milliseconds. A timer of 0 would ring again and again until the time has come.
+        self._timer = self._loop.call_later(max(EARLIER_S, at_s - now_s) if at_s > now_s else 0.0, self._ring)

@@ -1,0 +1,30 @@
+"""When a member works."""
+
+import asyncio
+
+import pytest
+import uvloop
+
+from sybline.fail_stop import FailStopEdge
+from sybline.replication.turns import Turns
+from tests.support.manual_clock import ManualClock
+
+
+@pytest.mark.parametrize(("wait_s", "is_timer"), [(0.0, False), (0.0003, True)])
+def test_a_short_wait_is_left_to_a_timer_and_only_work_that_is_due_goes_on_at_once(
+    wait_s: float, is_timer: bool
+) -> None:
+    async def wait_once() -> asyncio.Handle | None:
+        has_run = asyncio.Event()
+
+        def run(now_s: float) -> float:
+            has_run.set()
+            return now_s + wait_s
+
+        turns = Turns(clock=ManualClock(), edge=FailStopEdge(pytest.fail), run=run)
+        turns.wake()
+        await has_run.wait()
+        turns.stop()
+        return turns._timer
+
+    assert hasattr(uvloop.run(wait_once()), "when") == is_timer  # uvloop turns a timer of 0 ms into a plain callback
