@@ -14,7 +14,6 @@ SMALL_CHUNKS = {
     "INSTALL_CHUNK_BYTES": 400,
     "APPEND_ENTRIES_MAX": 8,
     "WINDOW_ENTRIES_MAX": 16,
-    "BUSY_COMMANDS": 1,
     "FED_HEARD_S_MAX": 0,  # checkpoints wait for no follower: more images
 }
 FAR = CheckpointDistance(entries=1_000_000)
@@ -145,7 +144,7 @@ CONFIGURATIONS: dict[str, Configuration] = {
         options=TINY,
         checkpoint=CheckpointDistance(entries=20),
         late_rate=0.02,
-        bounds={"INSTALL_CHUNK_BYTES": 700, "APPEND_ENTRIES_MAX": 20, "WINDOW_ENTRIES_MAX": 40, "BUSY_COMMANDS": 1},
+        bounds={"INSTALL_CHUNK_BYTES": 700, "APPEND_ENTRIES_MAX": 20, "WINDOW_ENTRIES_MAX": 40},
         administration=Administration(gap_s=0.5),
         ambush_rate=0.02,
     ),

@@ -11,7 +11,7 @@ from unittest import mock
 from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_configuration
 from sybline.membership.configuration import Configuration as Members
-from sybline.replication.raft import gathering, node
+from sybline.replication.raft import node
 from sybline.replication.raft.member_changes import draw_cluster_uid
 from tests.simulation.administrator import Administrator
 from tests.simulation.ambush import Ambush
@@ -292,7 +292,7 @@ def small_bounds(bounds: dict[str, int]) -> Iterator[None]:
     """Make bounds of the product small enough that a short run meets them."""
     with ExitStack() as stack:
         for name, value in bounds.items():
-            owner = next(module for module in (limits, node, gathering) if hasattr(module, name))
+            owner = next(module for module in (limits, node) if hasattr(module, name))
             stack.enter_context(mock.patch.object(owner, name, value))
         yield
 

@@ -3,13 +3,15 @@
 import pytest
 
 from sybline import limits
-from sybline.replication.raft.gathering import BUSY_COMMANDS, BUSY_WAITS, MEASURED_S
+from sybline.membership.configuration import Remove
+from sybline.replication.raft.gathering import LARGE_COMMAND_BYTES, LOOK_S
 from sybline.replication.raft.messages import Append, AppendReply, RaftMessage, decode
 from tests.simulation.stage import MEMBERS, Stage
 from tests.simulation.tags import TAG
 from tests.simulation.watched import Hasty
 
 GATHER_S = 0.005
+CALLERS = 6
 
 pytestmark = pytest.mark.simulation
 
@@ -63,13 +65,38 @@ def test_proposals_gather_no_longer_than_they_may_when_no_majority_answers() -> 
     assert (node.journal.last, node.commit_index) == (last + 3, last)
 
 
-def stage_after_many_at_once(*, rests: bool = False) -> tuple[Stage, Hasty]:
-    """Return a stage whose last piece was large. `rests`: the processor had little to do."""
+def rest(node: Hasty) -> None:
+    """Let the event loop of a member do no work from now on."""
+    worked_s = node.now_s()
+    node.gathering._work_s = lambda: worked_s
+
+
+def test_proposals_do_not_wait_for_a_distant_majority_while_the_processor_rests() -> None:
     stage, node = leading_stage()
-    if rests:
-        node.gathering._work_s = lambda: 0.0
-        stage.clock.jumped_s += MEASURED_S
-    for _ in range(BUSY_COMMANDS + 1):
+    last = node.journal.last
+    propose(node)
+    rest(node)
+    stage.clock.jumped_s += LOOK_S
+    propose(node)
+    assert (node.journal.last, node.commit_index) == (last + 2, last)
+
+
+def test_a_large_proposal_waits_for_no_other_and_takes_along_those_that_wait() -> None:
+    _, node = leading_stage()
+    last = node.journal.last
+    for _ in range(2):
+        propose(node)
+    assert node.is_gathering
+    node.propose(TAG.pack(7).ljust(LARGE_COMMAND_BYTES), pytest.fail)
+    assert not node.is_gathering
+    node.tick()
+    assert node.journal.last == last + 3
+
+
+def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:
+    """Return a stage on which so many callers have just got their answers."""
+    stage, node = leading_stage()
+    for _ in range(callers):
         propose(node)
     for _ in range(2):  # one alone, then those that gathered meanwhile
         stage.exchange(1, 2)
@@ -78,34 +105,47 @@ def stage_after_many_at_once(*, rests: bool = False) -> tuple[Stage, Hasty]:
     return stage, node
 
 
-def test_after_many_at_once_the_next_ones_leave_when_all_callers_are_back() -> None:
-    _, node = stage_after_many_at_once()
+@pytest.mark.parametrize("callers", [1, 2, CALLERS])
+def test_proposals_at_a_busy_leader_leave_when_all_callers_are_back(callers: int) -> None:
+    _, node = stage_after_callers(callers)
     last = node.journal.last
-    for _ in range(BUSY_COMMANDS):
+    for _ in range(callers - 1):
         propose(node)
         assert (node.journal.last, node.is_gathering) == (last, True)
     propose(node)
-    assert (node.journal.last, node.is_gathering) == (last + BUSY_COMMANDS + 1, False)
+    assert (node.journal.last, node.is_gathering) == (last + callers, False)
 
 
-def test_after_many_at_once_the_next_ones_wait_for_each_other_but_not_for_long() -> None:
-    stage, node = stage_after_many_at_once()
+def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_for_long() -> None:
+    stage, node = stage_after_callers()
     last = node.journal.last
-    for _ in range(3):
-        propose(node)
-    assert (node.journal.last, node.is_gathering) == (last, True)
-    stage.clock.jumped_s += BUSY_WAITS * GATHER_S
-    node.tick()
-    assert node.journal.last == last + 3
-    stage.exchange(1, 2)
-    stage.exchange(1, 3)
     propose(node)
-    assert node.journal.last == last + 4, "few came: at once again"
+    stage.clock.jumped_s += GATHER_S / 2
+    node.tick()
+    assert (node.journal.last, node.is_gathering) == (last, True)
+    stage.clock.jumped_s += GATHER_S / 2
+    node.tick()
+    assert node.journal.last == last + 1
 
 
-def test_after_many_at_once_the_next_one_leaves_at_once_while_the_processor_rests() -> None:
-    _, node = stage_after_many_at_once(rests=True)
+def test_proposals_wait_for_missing_callers_only_until_the_processor_rests() -> None:
+    stage, node = stage_after_callers()
     last = node.journal.last
+    propose(node)
+    rest(node)
+    assert node.journal.last == last
+    due_s = node.tick()
+    assert 0 < due_s <= LOOK_S
+    stage.clock.jumped_s += due_s
+    node.tick()
+    assert node.journal.last == last + 1
+
+
+def test_a_proposal_waits_for_no_caller_if_the_processor_has_rested_since_the_last_piece() -> None:
+    stage, node = stage_after_callers()
+    last = node.journal.last
+    rest(node)
+    stage.clock.jumped_s += LOOK_S
     propose(node)
     assert node.journal.last == last + 1
 
@@ -155,26 +195,79 @@ def test_an_answer_that_changes_nothing_asks_for_no_tick() -> None:
     assert wanted == [False, True, False, False], "the third of five copies commits"
 
 
-def test_the_news_of_a_commit_waits_for_the_next_entries_but_not_long_where_no_caller_waits_for_it() -> None:
+def stage_with_news_that_waits() -> tuple[Stage, Hasty]:
+    """Return a stage on which member 2 has no callers, and has not heard of the last commit."""
     stage, node = leading_stage()
     stage.nodes[2].follower._awaits_commit = lambda: False
     propose(node)
     stage.exchange(1, 2)
     stage.exchange(1, 3)
+    assert (stage.nodes[2].commit_index, stage.nodes[3].commit_index) == (node.journal.last - 1, node.journal.last)
+    return stage, node
+
+
+def test_the_news_of_commits_is_collected_but_not_long_where_no_caller_waits_for_it() -> None:
+    stage, node = stage_with_news_that_waits()
     first = node.journal.last
-    assert (stage.nodes[2].commit_index, stage.nodes[3].commit_index) == (first - 1, first)
     propose(node)
-    (entries,) = under_way(stage, 1, 2)
-    assert isinstance(entries, Append)
-    assert (len(entries.entries), entries.commit) == (1, first)
     stage.exchange(1, 2)
     stage.exchange(1, 3)
-    assert (node.commit_index, stage.nodes[2].commit_index) == (first + 1, first)
-    assert 0 < node.tick() <= limits.NEWS_S
+    assert (node.commit_index, stage.nodes[2].journal.last) == (first + 1, first + 1)
+    assert stage.nodes[2].commit_index == first - 1
+    assert 0 < node.tick() <= limits.NEWS_S + 1e-9
     stage.clock.jumped_s += limits.NEWS_S
     node.tick()
     stage.exchange(1, 2)
     assert stage.nodes[2].commit_index == first + 1
+
+
+def test_a_read_brings_the_collected_news_at_once() -> None:
+    stage, node = stage_with_news_that_waits()
+    node.read_index(lambda _index: None)
+    propose(node)
+    stage.deliver((1, 2), 1)
+    assert stage.nodes[2].commit_index == node.commit_index
+
+
+def test_entries_ask_a_follower_for_a_tick_only_if_they_bring_news() -> None:
+    stage, node = stage_with_news_that_waits()
+    wanted = []
+    for after_s in (0.0, limits.NEWS_S):
+        stage.clock.jumped_s += after_s
+        propose(node)
+        entries = decode(*stage._under_way[1, 2].pop(0))
+        wanted.append(stage.nodes[2].receive(1, entries))
+        assert stage.nodes[2].journal.durable == node.journal.last
+    assert wanted == [False, True]
+
+
+def test_a_configuration_asks_a_follower_for_a_tick() -> None:
+    stage, _ = stage_with_news_that_waits()
+    assert stage.change(1, Remove(5))
+    assert stage.nodes[2].receive(1, decode(*stage._under_way[1, 2].pop(0)))
+
+
+def commit_asks_for_a_tick(stage: Stage) -> bool:
+    """Commit the last piece with the answers of members 2 and 3."""
+    node, last = stage.nodes[1], stage.nodes[1].journal.last
+    stage.exchange(1, 2)
+    stage.deliver((1, 3), 1)
+    is_asked = node.receive(3, decode(*stage._under_way[3, 1].pop(0)))
+    assert node.commit_index == last
+    return is_asked
+
+
+def test_a_commit_is_applied_without_a_tick_if_one_is_planned_for_its_news() -> None:
+    stage, node = stage_with_news_that_waits()
+    propose(node)
+    assert not commit_asks_for_a_tick(stage)
+    assert node.applied_index == node.journal.last
+
+
+def test_the_commit_of_a_configuration_asks_for_a_tick() -> None:
+    stage, _ = stage_with_news_that_waits()
+    assert stage.change(1, Remove(5))
+    assert commit_asks_for_a_tick(stage)
 
 
 def test_a_follower_hears_of_a_commit_as_soon_as_a_caller_there_waits_for_it() -> None:

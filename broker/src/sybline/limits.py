@@ -159,9 +159,9 @@ FRAME_BYTES_MAX: Final = ENTRY_BYTES_MAX + 64 * KIB  # one peer frame: an entry 
 APPEND_BYTES_MAX: Final = 1 * MIB  # entries per AppendEntries; a larger single entry travels alone
 LARGE_ENTRY_BYTES_PER_S: Final = 25_000_000  # how fast one reaches a follower's disk; see raft/replicator.py
 APPEND_ENTRIES_MAX: Final = 1_000  # RAFT_BATCH_LIMIT
-# The news of a commit waits so long for the next entries if no caller at the follower waits for it.
-NEWS_S: Final = 0.005
-GATHER_S: Final = 0.005  # the longest wait of proposals for earlier entries; see `Gathering` for busy times
+# The news of commits is collected for so long if no caller at the follower waits for it.
+NEWS_S: Final = 0.02
+GATHER_S: Final = 0.012  # the longest wait of commands for company, at a busy member
 WINDOW_ENTRIES_MAX: Final = 4_096  # in flight per follower
 WINDOW_BYTES_MAX: Final = 16 * MIB
 FORWARD_BUFFER_BYTES_MAX: Final = 16 * MIB  # unsent to the leader; above it proposals wait here

@@ -17,7 +17,7 @@ from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
 from sybline.replication.pressure import Pressure, Resource, Shortage
-from sybline.replication.raft.gathering import BUSY_COMMANDS, BUSY_WAITS, Gathering
+from sybline.replication.raft.gathering import Gathering
 from sybline.replication.raft.messages import (
     NOTE_BYTES_MAX,
     Append,
@@ -40,6 +40,7 @@ from tests.support.recorder import Recorder
 
 MEMBER, PEER, ORIGIN = 1, 2, 77
 GATHER_S = 0.005
+CALLERS = 5
 
 
 class FakeNode:
@@ -158,6 +159,11 @@ class Bench:
             self.turn()
         return answer
 
+    def propose_in_one_turn(self, commands: int) -> None:
+        for _ in range(commands):
+            self.proposals.add(Tick(), deadline_s=30, answer=Recorder())
+        self.turn()
+
     def answer(self, commands: int) -> None:
         """Let so many of the oldest commands be applied here."""
         for _ in range(commands):
@@ -266,32 +272,30 @@ def test_a_follower_forwards_and_hears_of_a_refusal(bench: Bench) -> None:
 
 def test_commands_leave_a_busy_follower_together_when_as_many_callers_are_back_or_soon(bench: Bench) -> None:
     bench.lead(PEER)
-    for sent in range(1, BUSY_COMMANDS + 1):
+    bench.propose_in_one_turn(CALLERS)
+    assert len(bench.wire.sent) == CALLERS, "no others are expected: at once"
+    bench.answer(CALLERS)
+    for _ in range(CALLERS - 1):
         bench.propose()
-        assert len(bench.wire.sent) == sent, "few are under way: at once"
-    bench.answer(BUSY_COMMANDS)
-    for _ in range(BUSY_COMMANDS - 1):
-        bench.propose()
-    assert len(bench.wire.sent) == BUSY_COMMANDS
+    assert len(bench.wire.sent) == CALLERS
     bench.propose()
-    assert len(bench.wire.sent) == 2 * BUSY_COMMANDS, "as many callers are back"
-    bench.answer(BUSY_COMMANDS)
+    assert len(bench.wire.sent) == 2 * CALLERS, "as many callers are back"
+    bench.answer(CALLERS)
     bench.propose()
-    assert bench.route.next_event_s <= bench.now_s + BUSY_WAITS * GATHER_S
-    bench.turn(after_s=BUSY_WAITS * GATHER_S)
-    assert len(bench.wire.sent) == 2 * BUSY_COMMANDS + 1, "they do not wait for long"
+    assert bench.route.next_event_s <= bench.now_s + GATHER_S
+    bench.turn(after_s=GATHER_S)
+    assert len(bench.wire.sent) == 2 * CALLERS + 1, "they do not wait for long"
 
 
 def test_commands_that_gather_when_the_leader_changes_leave_once_for_the_next_one(bench: Bench) -> None:
     bench.lead(PEER)
-    for _ in range(BUSY_COMMANDS):
-        bench.propose()
-    bench.answer(BUSY_COMMANDS)
+    bench.propose_in_one_turn(CALLERS)
+    bench.answer(CALLERS)
     bench.propose()
-    assert len(bench.wire.sent) == BUSY_COMMANDS
+    assert len(bench.wire.sent) == CALLERS
     bench.lead(3)
-    bench.turn(after_s=BUSY_WAITS * GATHER_S)
-    assert [peer for peer, _ in bench.wire.sent[BUSY_COMMANDS:]] == [3]
+    bench.turn(after_s=GATHER_S)
+    assert [peer for peer, _ in bench.wire.sent[CALLERS:]] == [3]
 
 
 @pytest.mark.parametrize("leader", [MEMBER, PEER])

@@ -1,27 +1,24 @@
 """Decides when the commands that wait at a member go on: at once, or in one piece with those that follow.
 
-A leader appends a piece to the log, and each piece costs every member a message and a sync. So commands gather there
-while the piece before them is not committed, but only for `wait_s`: neither a distant majority nor a slow disk may set
-the pace of the log. Another member sends its callers' commands to the leader.
+A leader appends a piece to the log, and another member sends it to the leader. Each piece costs processor time at all
+members, so larger pieces make a busy member faster. At a member that rests, waiting would only cost time.
 
-When the processor sets the pace of either, larger pieces make it faster. Then commands gather until as many have come
-as there were callers lately, because each caller sends its next command after its answer. While the processor rests,
-that would only cost time.
+So commands wait only if both of these hold (ADR-0013):
+- Company is to be expected. The piece before them is not committed, or fewer commands have come than there were callers
+  lately, because each caller sends its next command after its answer.
+- The event loop has worked at least as long as it has rested: since the last piece left, and then from each look to
+  the next.
 """
 
 import math
 from collections.abc import Callable
 from typing import Final
 
-# The processor sets the pace while the thread of the event loop has work for more than this share of the time. The next
-# piece then gathers in any case if so many commands were under way with the last one, and for so many times `wait_s` at
-# most. With a smaller number, four publishers would wait in vain; see docs/performance.md.
-BUSY_SHARE: Final = 0.5
-BUSY_COMMANDS: Final = 5
-BUSY_WAITS: Final = 2.4
-MEASURED_S: Final = 0.01  # the share is that of so long a time, or longer
+LOOK_S: Final = 0.001  # the shortest time of a timer
 # So much of the expected number is kept from one piece to the next, because callers come back in groups of all sizes.
 EXPECTED_KEPT: Final = 0.9
+# A command of this size waits for no other. Its sender has gathered already, and may fill the next one meanwhile.
+LARGE_COMMAND_BYTES: Final = 32 * 1024
 
 
 class Gathering:
@@ -31,10 +28,9 @@ class Gathering:
         "_came_beside",
         "_ends_s",
         "_expected",
-        "_is_busy",
         "_last",
-        "_measured_s",
-        "_sets_pace",
+        "_look_s",
+        "_looked_s",
         "_work_s",
         "_worked_s",
         "is_on",
@@ -43,18 +39,14 @@ class Gathering:
     )
 
     def __init__(self, wait_s: float, work_s: Callable[[], float]) -> None:
-        """`wait_s`: how long commands wait, at most, for the commit of what left before them.
-
-        `work_s` returns how long the thread of the event loop has had work.
-        """
+        """`wait_s`: the longest wait. `work_s` returns how long the thread of the event loop has had work."""
         self.wait_s = wait_s
         self._work_s = work_s
-        self._measured_s = self._worked_s = 0.0  # when the share was measured, and the processor time then
-        self._sets_pace = True  # the processor does
         self.is_on = False  # the commands that wait go on later, with those that come until then
-        self._ends_s = -math.inf
         self.waiting = 0  # commands
-        self._is_busy = False  # the last piece was large, and the processor sets the pace
+        self._ends_s = -math.inf  # when they go on in any case
+        self._looked_s = self._worked_s = 0.0  # the time of the last look or piece, and `work_s` then
+        self._look_s = 0.0  # when the next look is due
         self._expected = 0  # commands
         self._last = 0  # commands of the last piece
         self._came_beside = 0  # commands that came while it was under way, so they are of other callers
@@ -62,20 +54,28 @@ class Gathering:
     @property
     def due_s(self) -> float:
         """Return when the next tick is needed; inf: commands do not gather."""
-        return self._ends_s if self.is_on else math.inf
+        return min(self._ends_s, self._look_s) if self.is_on else math.inf
 
-    def came(self, *, under_way: int) -> None:
+    def came(self, size_bytes: int, *, under_way: int) -> None:
         """Count a command. `under_way`: how many commands it has to wait for."""
         self.waiting += 1
         if under_way:
             self._came_beside += 1
-        if self.waiting >= self._expected and not under_way:
-            self.is_on = False  # all are back
+        if size_bytes >= LARGE_COMMAND_BYTES:
+            self._ends_s, self.is_on = -math.inf, False
+        elif not self._expects_company(under_way):
+            self.is_on = False
+
+    def _expects_company(self, under_way: int) -> bool:
+        return under_way > 0 or self.waiting < self._expected
 
     def goes_on(self, now_s: float, *, under_way: int) -> bool:
         """Return whether the waiting commands gather on."""
-        waits = under_way > 0 or (self._is_busy and self.waiting < self._expected)
-        self.is_on = waits and self.waiting > 0 and now_s < self._ends_s
+        self.is_on = self.waiting > 0 and now_s < self._ends_s and self._expects_company(under_way)
+        if self.is_on and now_s >= self._look_s:
+            worked_s = self._work_s()
+            self.is_on = 2 * (worked_s - self._worked_s) >= now_s - self._looked_s
+            self._looked_s, self._worked_s, self._look_s = now_s, worked_s, now_s + LOOK_S
         return self.is_on
 
     def end(self) -> None:
@@ -88,9 +88,5 @@ class Gathering:
         callers = max(commands + under_way, self._last + self._came_beside)
         self._expected = max(callers, int(self._expected * EXPECTED_KEPT))
         self._last, self._came_beside = commands, 0
-        if now_s - self._measured_s >= MEASURED_S:
-            worked_s = self._work_s()
-            self._sets_pace = worked_s - self._worked_s > BUSY_SHARE * (now_s - self._measured_s)
-            self._measured_s, self._worked_s = now_s, worked_s
-        self._is_busy = self._sets_pace and commands + under_way >= BUSY_COMMANDS
-        self._ends_s = now_s + self.wait_s * (BUSY_WAITS if self._is_busy else 1.0)
+        self._looked_s, self._worked_s, self._look_s = now_s, self._work_s(), now_s
+        self._ends_s = now_s + self.wait_s

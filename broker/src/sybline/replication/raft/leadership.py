@@ -142,6 +142,8 @@ class Leadership:
     def _durable_index(self) -> int:
         """Return the last entry that a majority has on disk."""
         core, progress = self._core, self._replicator.progress
+        if core.commit_index == core.journal.last:
+            return core.commit_index
         return self._reached_by_majority([progress[peer].match for peer in core.voting_peers], core.journal.durable)
 
     def advance(self) -> bool:

@@ -4,6 +4,7 @@
 loop's, owns a node. A broken invariant or a storage error is a `FailStop`.
 """
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -140,13 +141,25 @@ class RaftNode(RaftCore):
 
     def receive(self, peer: int, message: RaftMessage) -> bool:
         """Take one message and return whether a tick must follow; a tick too many does no harm."""
-        commit = self.commit_index
+        commit, is_tick_planned = self.commit_index, self.replicator.news_due_s < math.inf
         try:
             self.deliver(peer, message)
         except STORAGE_ERRORS as error:
             raise storage_failure(error) from error
-        is_counted = type(message) is AppendReply and self.role_number == LEADER and self.commit_index == commit
-        return not is_counted or self.has_work()
+        is_commit = self.commit_index != commit
+        if type(message) is AppendReply and self.role_number == LEADER:
+            # Once a commit is applied, the rest can wait for a tick that is planned anyway.
+            is_routine = not is_commit or (is_tick_planned and self._has_told_all(self.member))
+        elif type(message) is Append and message.entries:
+            is_routine = not is_commit and self._has_told_all(peer)
+        else:
+            return True
+        return not is_routine or self.has_work()
+
+    def _has_told_all(self, leader: int) -> bool:
+        """Return whether the listener knows this leader, and that the configuration in force is committed."""
+        told_configuration = self._told_membership[:2]
+        return self._told_leader == (leader, self.term) and told_configuration == (self.configuration_index, True)
 
     def has_work(self) -> bool:
         """Return whether a tick would do something now; after many syncs and answers it would not."""
@@ -272,7 +285,7 @@ class RaftNode(RaftCore):
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
             refused(Obstacle.TOO_MANY)
         else:
-            self.gathering.came(under_way=self._uncommitted)
+            self.gathering.came(len(payload), under_way=self._uncommitted)
             self.queue_command(payload, lambda _result, error: refused(_obstacle_of(error)))
 
     @property

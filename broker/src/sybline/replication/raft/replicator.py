@@ -173,7 +173,7 @@ class Replicator:
         self._round_began_s: deque[tuple[int, float]] = deque(maxlen=ROUNDS_REMEMBERED)
         self.heartbeat_due_s = 0.0
         self.wants_round = False  # a read waits for a new heartbeat round
-        self.news_due_s = math.inf  # when followers hear of the last commit, even if no entries follow it
+        self.news_due_s = math.inf  # when followers that can wait hear of the last commit
         self._has_news = False  # a follower that can wait has not heard of the last commit
 
     def begin(self, now_s: float) -> None:
@@ -272,7 +272,7 @@ class Replicator:
 
     def _feed(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send a follower the messages that are due. A heartbeat alone neither reads entries nor sends them again."""
-        journal, retry_s = self._core.journal, self._core.timing.retry_s
+        journal, retry_s, commit = self._core.journal, self._core.timing.retry_s, self._core.commit_index
         if progress.mode is Mode.REPLICATE and not progress.is_idle:
             answer_s = retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
             if now_s - max(progress.answered_s, progress.sent_s) > answer_s:
@@ -286,34 +286,38 @@ class Replicator:
             if progress.mode is Mode.INSTALL:
                 self._send_chunk(peer, progress, now_s)
             elif now_s >= progress.large_until_s:
-                self._send_entries(peer, progress, now_s)
+                self._send_entries(peer, progress, now_s, commit=commit)
             else:
-                self._send_append(peer, progress, ())
+                self._send_append(peer, progress, (), commit=commit)
         elif is_round and progress.mode is Mode.INSTALL:
             self._send_chunk(peer, progress, now_s, is_heartbeat=True)
         elif is_round:
-            self._send_append(peer, progress, ())
+            self._send_append(peer, progress, (), commit=commit)
 
     def _feed_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
-        sent = False
-        while progress.next <= self._core.journal.last and progress.has_room:
-            self._send_entries(peer, progress, now_s)
-            sent = True
-        if sent:
-            return
-        commit = self._core.commit_index
-        if is_round or progress.awaits_news(commit) or (progress.commit_told < commit and now_s >= self.news_due_s):
-            self._send_append(peer, progress, (), is_silent=not is_round)
-        else:
-            self._has_news = self._has_news or progress.commit_told < commit
+        """Send the entries that fit into the window, and the news of a commit if that is due.
 
-    def _send_entries(self, peer: int, progress: Progress, now_s: float) -> None:
+        News that can wait stays back also from a message with entries. So a follower applies many entries at a time,
+        which costs it less, and it applies none between most of its answers.
+        """
+        commit, last = self._core.commit_index, self._core.journal.last
+        is_due = is_round or not progress.news_can_wait or now_s >= self.news_due_s
+        told = commit if is_due else progress.commit_told
+        sent = False
+        while progress.next <= last and progress.has_room:
+            self._send_entries(peer, progress, now_s, commit=told)
+            sent = True
+        if not sent and (is_round or progress.commit_told < told):
+            self._send_append(peer, progress, (), commit=told, is_silent=not is_round)
+        self._has_news = self._has_news or told < commit
+
+    def _send_entries(self, peer: int, progress: Progress, now_s: float, *, commit: int) -> None:
         journal, first = self._core.journal, progress.next
         last = min(journal.last, first + limits.APPEND_ENTRIES_MAX - 1)
         entries: tuple[Entry, ...] = ()
         if first <= last:
             entries = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
-        self._send_append(peer, progress, entries)
+        self._send_append(peer, progress, entries, commit=commit)
         if not entries:
             return
         size_bytes = sum(len(entry.payload) for entry in entries)
@@ -323,12 +327,12 @@ class Replicator:
             progress.sent(entries[-1].index, size_bytes, now_s)
 
     def _send_append(
-        self, peer: int, progress: Progress, entries: tuple[Entry, ...], *, is_silent: bool = False
+        self, peer: int, progress: Progress, entries: tuple[Entry, ...], *, commit: int, is_silent: bool = False
     ) -> None:
         core, prev = self._core, progress.next - 1
-        progress.commit_told = core.commit_index
+        progress.commit_told = commit
         prev_term = core.journal.term(prev)
-        core.post(peer, Append(core.term, prev, prev_term, core.commit_index, self.round, entries, is_silent))
+        core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
     def _send_chunk(self, peer: int, progress: Progress, now_s: float, *, is_heartbeat: bool = False) -> None:
         """Send the next bytes of the image; no bytes as a heartbeat, or to a follower that has no room for them."""
