@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.membership.configuration import Remove
-from sybline.replication.raft.gathering import LARGE_COMMAND_BYTES, LOOK_S
+from sybline.replication.raft.gathering import LOOK_S
 from sybline.replication.raft.messages import Append, AppendReply, RaftMessage, decode
 from tests.simulation.stage import MEMBERS, Stage
 from tests.simulation.tags import TAG
@@ -79,18 +79,6 @@ def test_proposals_do_not_wait_for_a_distant_majority_while_the_processor_rests(
     stage.clock.jumped_s += LOOK_S
     propose(node)
     assert (node.journal.last, node.commit_index) == (last + 2, last)
-
-
-def test_a_large_proposal_waits_for_no_other_and_takes_along_those_that_wait() -> None:
-    _, node = leading_stage()
-    last = node.journal.last
-    for _ in range(2):
-        propose(node)
-    assert node.is_gathering
-    node.propose(TAG.pack(7).ljust(LARGE_COMMAND_BYTES), pytest.fail)
-    assert not node.is_gathering
-    node.tick()
-    assert node.journal.last == last + 3
 
 
 def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:

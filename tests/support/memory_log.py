@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
-from sybline.replication.interface import Companion, NoteHook, ReplicationStatus
+from sybline.replication.interface import AppliedHook, Companion, NoteHook, ReplicationStatus
 from sybline.replication.pressure import Shortage
 from sybline.state_machine.commands import AnyCommand, Tick
 from sybline.state_machine.machine import StateMachine
@@ -43,7 +43,7 @@ class MemoryLog(MemoryMembership):
         self.released.set()
         self.disk_answers = asyncio.Event()  # bodies wait for it
         self.disk_answers.set()
-        self._applied_hooks: list[Callable[[], None]] = []
+        self._applied_hooks: list[AppliedHook] = []
         self._companions: list[Companion] = []
         self._replies: dict[int, asyncio.Future[AnyReply]] = {}  # of commands that accompany others, by index
         self._clock = clock
@@ -101,7 +101,12 @@ class MemoryLog(MemoryMembership):
 
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
         """Call `hear` after each entry."""
-        self._applied_hooks.append(hear)
+        self._applied_hooks.append(AppliedHook(hear, is_awaited))
+
+    @property
+    def is_awaited(self) -> bool:
+        """Return whether a follower would ask to hear of commits at once."""
+        return any(hook.is_awaited() for hook in self._applied_hooks)
 
     def accompany(self, companion: Companion) -> None:
         """Let `companion` add commands right after each one that is proposed."""
@@ -194,6 +199,6 @@ class MemoryLog(MemoryMembership):
             added = self._replies.pop(self._applied, None)
             if added is not None and not added.done():
                 added.set_result(reply)
-        for hear in self._applied_hooks:
-            hear()
+        for hook in self._applied_hooks:
+            hook.hear()
         return found

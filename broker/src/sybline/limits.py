@@ -161,6 +161,7 @@ LARGE_ENTRY_BYTES_PER_S: Final = 25_000_000  # how fast one reaches a follower's
 APPEND_ENTRIES_MAX: Final = 1_000  # RAFT_BATCH_LIMIT
 # The news of commits is collected for so long if no caller at the follower waits for it.
 NEWS_S: Final = 0.02
+TIMER_S_MIN: Final = 0.001  # uvloop rounds the times of its timers to milliseconds
 GATHER_S: Final = 0.012  # the longest wait of commands for company, at a busy member
 WINDOW_ENTRIES_MAX: Final = 4_096  # in flight per follower
 WINDOW_BYTES_MAX: Final = 16 * MIB

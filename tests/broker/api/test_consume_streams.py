@@ -38,6 +38,19 @@ async def test_headers_come_with_their_messages_and_malformed_ones_refuse_no_oth
     assert [body for _, body in await client.fetch("q")] == [b"0", b"1", b"3", b"1"]
 
 
+async def test_a_member_asks_to_hear_of_commits_at_once_also_while_its_stream_has_no_credit(
+    api: Api, client: Client
+) -> None:
+    await client.publish("q", b"first")
+    async with stream(client, "Consume") as consume:
+        await consume.write(pb.ConsumeRequest(queue="q", credit=1))
+        await receive(consume, 1)
+        assert api.log.is_awaited
+        await consume.call.done_writing()
+        await consume.read_all()
+    assert not api.log.is_awaited
+
+
 async def test_long_headers_travel_in_responses_that_a_client_can_take(client: Client) -> None:
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
         sets = [pb.Headers(texts={"trace": f"{n}".ljust(60_000)}) for n in range(60)]

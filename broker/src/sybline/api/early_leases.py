@@ -6,6 +6,7 @@ log makes this right: a Checkout leases what is ready when it is applied. If it 
 refused or another consumer was faster, its consumer waits as before.
 """
 
+from collections import defaultdict
 from collections.abc import Callable
 from math import ceil
 
@@ -41,7 +42,7 @@ class EarlyLeases:
         """Count the messages of a publish, if a consumer here can take them."""
         if not self._takers or not isinstance(command, Enqueue):
             return
-        messages = [0] * len(command.routing_keys)
+        messages = defaultdict[int, int](int)  # not a list: only the state machine checks the command of a peer
         for run in command.runs:
             messages[run.key_number] += run.count
         machine = self._machine()

@@ -25,7 +25,8 @@ class LongCalls:
 
     def __init__(self, parts: ApiParts) -> None:
         self.ready = ReadyQueues(parts.machine, parts.clock)
-        parts.log.on_applied(self.ready.look, is_awaited=self.ready.are_awaited)
+        self._consume_streams = 0
+        parts.log.on_applied(self.ready.look, is_awaited=self._awaits_messages)
         self.early = EarlyLeases(parts.machine)
         parts.log.accompany(self.early)
         self.answers = LateAnswers(parts.log)
@@ -55,6 +56,19 @@ class LongCalls:
             self._open[user] -= 1
             if not self._open[user]:
                 del self._open[user]
+
+    @contextmanager
+    def consuming(self) -> Iterator[None]:
+        """Count a stream that consumes while the block lasts."""
+        self._consume_streams += 1
+        try:
+            yield
+        finally:
+            self._consume_streams -= 1
+
+    def _awaits_messages(self) -> bool:
+        """Return whether this member must hear of new messages at once. A stream without credit may get some soon."""
+        return self._consume_streams > 0 or self.ready.are_awaited()
 
     def end(self) -> None:
         """End all calls. Those that begin later have to look at `has_ended`."""

@@ -75,4 +75,5 @@ class StreamsService(grpc.GenericRpcHandler):
         await PublishStream(self._parts, call).serve(ending)
 
     async def _consume(self, call: Call, ending: asyncio.Event) -> None:
-        await ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls, call).serve(ending)
+        with self._long_calls.consuming():
+            await ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls, call).serve(ending)

@@ -8,6 +8,7 @@ import os
 import random
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from functools import cache
 from threading import get_ident
 from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
@@ -368,6 +369,7 @@ def _open_channel(address: str, access: Access) -> Any:
     return Http2Channel(address, access)
 
 
+@cache  # once in a process: a second buffer would come from the heap, and stay there
 def _keep_frames_in_heap() -> None:
     """Let glibc use the memory of one frame for the next, which brings a tenth more large messages a second.
 

@@ -156,7 +156,7 @@ class ReplicatedLog(Protocol):
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
         """Call `hear` from now on whenever entries were applied here. It must be quick.
 
-        While `is_awaited` returns False, this member may hear some milliseconds later that entries are committed.
+        While `is_awaited` returns False, this member may hear `limits.NEWS_S` later that entries are committed.
         """
 
     def accompany(self, companion: Companion) -> None:

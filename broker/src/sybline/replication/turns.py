@@ -6,6 +6,7 @@ Everything that became ready in one turn of the loop is handled by one run: this
 import asyncio
 from collections.abc import Callable
 
+from sybline import limits
 from sybline.clock import Clock
 from sybline.fail_stop import FailStopEdge
 
@@ -60,5 +61,6 @@ class Turns:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_s = at_s
-        # uvloop rounds to milliseconds. A timer of 0 would ring again and again until the time has come.
-        self._timer = self._loop.call_later(max(EARLIER_S, at_s - now_s) if at_s > now_s else 0.0, self._ring)
+        # A shorter wait would be rounded to 0, and its timer would ring again and again until the time has come.
+        wait_s = max(limits.TIMER_S_MIN, at_s - now_s) if at_s > now_s else 0.0
+        self._timer = self._loop.call_later(wait_s, self._ring)

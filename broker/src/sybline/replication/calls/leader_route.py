@@ -214,7 +214,7 @@ class LeaderRoute:
         self._counters.forwarded_out += 1
         self._leaving.append(payload)
         self._leaving_bytes += len(payload)
-        self._gathering.came(len(payload), under_way=0)
+        self._gathering.came(under_way=0)
         return True
 
     @property

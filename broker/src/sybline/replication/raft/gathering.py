@@ -4,8 +4,8 @@ A leader appends a piece to the log, and another member sends it to the leader. 
 members, so larger pieces make a busy member faster. At a member that rests, waiting would only cost time.
 
 So commands wait only if both of these hold (ADR-0013):
-- Company is to be expected. The piece before them is not committed, or fewer commands have come than there were callers
-  lately, because each caller sends its next command after its answer.
+- Company is to be expected. Fewer commands have come than there were callers lately, and each caller sends its next
+  command after its answer. At a leader it is also enough that the last piece is not committed.
 - The event loop has worked at least as long as it has rested: since the last piece left, and then from each look to
   the next.
 """
@@ -14,11 +14,11 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-LOOK_S: Final = 0.001  # the shortest time of a timer
+from sybline import limits
+
+LOOK_S: Final = limits.TIMER_S_MIN
 # So much of the expected number is kept from one piece to the next, because callers come back in groups of all sizes.
 EXPECTED_KEPT: Final = 0.9
-# A command of this size waits for no other. Its sender has gathered already, and may fill the next one meanwhile.
-LARGE_COMMAND_BYTES: Final = 32 * 1024
 
 
 class Gathering:
@@ -56,15 +56,13 @@ class Gathering:
         """Return when the next tick is needed; inf: commands do not gather."""
         return min(self._ends_s, self._look_s) if self.is_on else math.inf
 
-    def came(self, size_bytes: int, *, under_way: int) -> None:
+    def came(self, *, under_way: int) -> None:
         """Count a command. `under_way`: how many commands it has to wait for."""
         self.waiting += 1
         if under_way:
             self._came_beside += 1
-        if size_bytes >= LARGE_COMMAND_BYTES:
-            self._ends_s, self.is_on = -math.inf, False
-        elif not self._expects_company(under_way):
-            self.is_on = False
+        if not self._expects_company(under_way):
+            self.is_on = False  # all are back
 
     def _expects_company(self, under_way: int) -> bool:
         return under_way > 0 or self.waiting < self._expected

@@ -200,9 +200,6 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return the kind and the body of a frame in parts: large entries are not copied."""
     if isinstance(message, Append):
         return _APPEND_KIND, *_encode_append(message)
-    if type(message) in _BY_TYPE:
-        kind, layout = _BY_TYPE[type(message)]
-        return kind, layout.pack(*structs.astuple(message))
     return _encode_one(message)
 
 
@@ -230,7 +227,8 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
             head = _READ_REPLY.pack(message.request, message.index)
             return _READ_REPLY_KIND, head + message.answer
         case _:
-            raise AssertionError(f"{type(message).__name__} has no encoding")
+            kind, layout = _BY_TYPE[type(message)]
+            return kind, layout.pack(*structs.astuple(message))
 
 
 def decode(kind: int, body: bytes | memoryview) -> Message:

@@ -157,9 +157,8 @@ class RaftNode(RaftCore):
         return not is_routine or self.has_work()
 
     def _has_told_all(self, leader: int) -> bool:
-        """Return whether the listener knows this leader, and that the configuration in force is committed."""
-        told_configuration = self._told_membership[:2]
-        return self._told_leader == (leader, self.term) and told_configuration == (self.configuration_index, True)
+        """Return whether the listener knows this leader, and the membership as it is now."""
+        return self._told_leader == (leader, self.term) and self._told_membership == self._membership()
 
     def has_work(self) -> bool:
         """Return whether a tick would do something now; after many syncs and answers it would not."""
@@ -285,7 +284,7 @@ class RaftNode(RaftCore):
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
             refused(Obstacle.TOO_MANY)
         else:
-            self.gathering.came(len(payload), under_way=self._uncommitted)
+            self.gathering.came(under_way=self._uncommitted)
             self.queue_command(payload, lambda _result, error: refused(_obstacle_of(error)))
 
     @property
@@ -352,10 +351,13 @@ class RaftNode(RaftCore):
 
     def _tell_membership(self) -> None:
         """Tell the listener when the membership has changed."""
-        known = (self.configuration_index, self.is_configuration_committed, self.leaving, self.is_removed)
+        known = self._membership()
         if known != self._told_membership:
             self._told_membership = known
             self._listener.membership_changed()
+
+    def _membership(self) -> tuple[object, ...]:
+        return self.configuration_index, self.is_configuration_committed, self.leaving, self.is_removed
 
     # --- for the members' callers: reads, changes, leadership ---
     def read_index(self, done: ReadDone) -> None:

@@ -297,8 +297,8 @@ class Replicator:
     def _feed_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send the entries that fit into the window, and the news of a commit if that is due.
 
-        News that can wait stays back also from a message with entries. So a follower applies many entries at a time,
-        which costs it less, and it applies none between most of its answers.
+        Appends carry the old commit index until the news is due. So a follower without callers applies many entries at
+        a time, which costs it less.
         """
         commit, last = self._core.commit_index, self._core.journal.last
         is_due = is_round or not progress.news_can_wait or now_s >= self.news_due_s

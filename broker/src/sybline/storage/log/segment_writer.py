@@ -63,7 +63,7 @@ class SegmentWriter:
         """Write after the valid bytes of the tail, and sync. `allocated`: the space that is reserved for the tail."""
         size = sum(map(len, parts))
         end = offset + size
-        if size > SMALL_WRITE_BYTES:  # otherwise a few small writes between large ones would double the disk's work
+        if size > SMALL_WRITE_BYTES:  # the next few small writes take no zeros, which a large one would only overwrite
             self._zeros_due = max(self._zeros_due, end + SMALL_WRITE_BYTES)
         elif self._zeros_due < end < allocated:
             self._zeros_due = min(end + ZEROS_AHEAD_BYTES, allocated)
