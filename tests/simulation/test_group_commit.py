@@ -287,3 +287,14 @@ def test_a_follower_hears_at_once_of_the_commit_of_what_its_own_caller_sent() ->
     stage.exchange(1, 3)
     stage.deliver((1, 4), 1)
     assert stage.nodes[4].commit_index == node.commit_index == node.journal.last
+
+
+def test_a_change_of_members_is_answered_also_if_the_next_one_comes_between_its_commit_and_the_tick() -> None:
+    stage, node = leading_stage()
+    made = []
+    node.change_members(Remove(5), expected_version=node.configuration.version, force=True, done=made.append)
+    node.tick()
+    first = node.configuration
+    assert commit_asks_for_a_tick(stage)
+    assert stage.change(1, Remove(4))
+    assert made == [first]

@@ -120,6 +120,7 @@ class Leadership:
 
     def append_configuration(self, configuration: Configuration, done: ChangeDone) -> None:
         """Append a configuration, which is in force at once. `done` is called when it is committed."""
+        self.answer_change()  # the last one is committed, but its tick may not have come yet
         core = self._core
         index = core.journal.last + 1
         self._change = _PendingChange(index, configuration, done)
