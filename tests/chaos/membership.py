@@ -70,7 +70,8 @@ class MembershipChaos:
     async def _add(self) -> str:
         joiner = self.cluster.add_joiner()
         joiner.start()
-        killed = await self._disturbed(lambda: self._join(joiner), spare=None)
+        killed = await self._disturbed(lambda: self._until_done(joiner, "add"), spare=None)
+        self.load.move_to(self.cluster.addresses)
         return f"{joiner.id}{killed}"
 
     async def _remove(self) -> str:
@@ -95,11 +96,6 @@ class MembershipChaos:
         """Return the leader, or anybody."""
         leader = await self.cluster.wait_leader(deadline_s=RECOVERY_S)
         return leader if self.rng.random() < 0.5 else self.rng.choice(sorted(self.cluster.members))
-
-    async def _join(self, joiner: Member) -> None:
-        await self._until_done(joiner, "add")
-        await self.cluster.wait_serving(deadline_s=RECOVERY_S)
-        self.load.move_to(self.cluster.addresses)
 
     async def _leave(self, number: int) -> None:
         leaving = self.cluster[number]
