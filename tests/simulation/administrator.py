@@ -202,12 +202,16 @@ class Administrator:
     def _come_back_empty(self) -> None:
         """A first member starts again, just as the first time, on an empty disk.
 
-        Never the last one: some first member must be left to tell the others that the cluster exists already.
+        Another first member must be left that knows that the cluster has formed, because it has to refuse this one.
         """
-        memberships = self._cluster.checker.memberships
+        memberships, hosts = self._cluster.checker.memberships, self._cluster.hosts
         first = sorted(memberships.first.voters & self._latest.voters)
-        left = memberships.first.voters & self._cluster.hosts.keys()
-        if first and len(left) > 1 and self._scrap(member := self._rng.choice(first)):
+        left = memberships.first.voters & hosts.keys()
+        if not first or len(left) < 2:
+            return
+        member = self._rng.choice(first)
+        is_known = any(hosts[other].is_up and hosts[other].journal.cluster_uid for other in left - {member})
+        if is_known and self._scrap(member):
             self._unwanted.add(member)
             self._cluster.add_impostor(member)
 
