@@ -4,7 +4,6 @@ import pytest
 
 from sybline import limits
 from sybline.membership.configuration import Remove
-from sybline.replication.raft.gathering import LOOK_S
 from sybline.replication.raft.messages import Append, AppendReply, RaftMessage, decode
 from tests.simulation.stage import MEMBERS, Stage
 from tests.simulation.tags import TAG
@@ -76,7 +75,7 @@ def test_proposals_do_not_wait_for_a_distant_majority_while_the_processor_rests(
     last = node.journal.last
     propose(node)
     rest(node)
-    stage.clock.jumped_s += LOOK_S
+    stage.clock.jumped_s += limits.TIMER_S_MIN
     propose(node)
     assert (node.journal.last, node.commit_index) == (last + 2, last)
 
@@ -123,7 +122,7 @@ def test_proposals_wait_for_missing_callers_only_until_the_processor_rests() -> 
     rest(node)
     assert node.journal.last == last
     due_s = node.tick()
-    assert 0 < due_s <= LOOK_S
+    assert 0 < due_s <= limits.TIMER_S_MIN
     stage.clock.jumped_s += due_s
     node.tick()
     assert node.journal.last == last + 1
@@ -133,7 +132,7 @@ def test_a_proposal_waits_for_no_caller_if_the_processor_has_rested_since_the_la
     stage, node = stage_after_callers()
     last = node.journal.last
     rest(node)
-    stage.clock.jumped_s += LOOK_S
+    stage.clock.jumped_s += limits.TIMER_S_MIN
     propose(node)
     assert node.journal.last == last + 1
 

@@ -17,7 +17,7 @@ class Clock(Protocol):
 class SystemClock:
     """The clocks of this machine."""
 
-    monotonic_s = staticmethod(time.monotonic)  # a publish reads it twenty times
+    monotonic_s = staticmethod(time.monotonic)  # no method around it, because each publish reads it many times
 
     def wall_ms(self) -> int:
         """Return wall-clock milliseconds since 1970."""

@@ -24,7 +24,7 @@ class EarlyLeases:
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
         self._takers: dict[str, dict[Take, None]] = {}  # in order: those that took messages last are at the end
-        self._coming: dict[str, int] = {}  # messages since the last piece, of queues that have takers
+        self._coming: dict[str, int] = defaultdict(int)  # messages since the last piece, of queues that have takers
 
     def offer(self, queue: str, take: Take) -> None:
         """Call `take` when messages are published to the queue, until it returns 0 or is withdrawn."""
@@ -42,20 +42,20 @@ class EarlyLeases:
         """Count the messages of a publish, if a consumer here can take them."""
         if not self._takers or not isinstance(command, Enqueue):
             return
-        messages = defaultdict[int, int](int)  # not a list: only the state machine checks the command of a peer
+        messages: dict[int, int] = defaultdict(int)  # not a list: the numbers in a peer's command are not checked yet
         for run in command.runs:
             messages[run.key_number] += run.count
         machine = self._machine()
         for number, key in enumerate(command.routing_keys):
             for queue in machine.queues_of(key) or ():
                 if queue in self._takers:
-                    self._coming[queue] = self._coming.get(queue, 0) + messages[number]
+                    self._coming[queue] += messages[number]
 
     def leaving(self, add: Add) -> None:
         """Share the messages that were published since the last call among as many consumers, at most."""
         if not self._coming:
             return
-        coming, self._coming = self._coming, {}
+        coming, self._coming = self._coming, defaultdict(int)
         for queue, messages in coming.items():
             takers = self._takers.pop(queue, {})
             served: dict[Take, None] = {}

@@ -213,10 +213,7 @@ class PublishStream:
 
 
 def _encode(confirmed: int, refused: Sequence[RefusedMessages]) -> bytes:
-    response = pb.PublishResponse(confirmed=confirmed)
-    if refused:
-        response.refusals.extend(map(_show, refused))
-    return response.SerializeToString()
+    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, refused)).SerializeToString()
 
 
 def _show(refused: RefusedMessages) -> pb.PublishRefusal:

@@ -17,8 +17,6 @@ from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.pressure import Pressure, Resource
 from sybline.replication.raft.messages import (
-    Append,
-    AppendReply,
     BadFrame,
     LeaderAnswer,
     LeaderCall,
@@ -138,8 +136,6 @@ class PeerCalls:
     def _take(self, peer: int, message: Message) -> bool:
         """Act on a message and return whether a turn must follow."""
         match message:
-            case Append() | AppendReply():  # first, because nearly all are of these
-                return self._node.receive(peer, message)
             case Propose():
                 self._node.caller_came(peer)
                 self._intake.forwarded(peer, message.payload)

@@ -16,7 +16,6 @@ from typing import Final
 
 from sybline import limits
 
-LOOK_S: Final = limits.TIMER_S_MIN
 # So much of the expected number is kept from one piece to the next, because callers come back in groups of all sizes.
 EXPECTED_KEPT: Final = 0.9
 
@@ -73,7 +72,7 @@ class Gathering:
         if self.is_on and now_s >= self._look_s:
             worked_s = self._work_s()
             self.is_on = 2 * (worked_s - self._worked_s) >= now_s - self._looked_s
-            self._looked_s, self._worked_s, self._look_s = now_s, worked_s, now_s + LOOK_S
+            self._looked_s, self._worked_s, self._look_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
         return self.is_on
 
     def end(self) -> None:
