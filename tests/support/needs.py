@@ -26,6 +26,12 @@ def browser() -> str:
     return found or missing("no Chromium in PATH; CHROMIUM names one")
 
 
+def nginx() -> str:
+    """Return the path of nginx, which Debian keeps outside the PATH of ordinary users."""
+    found = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
+    return found or missing("no nginx: install Debian's package nginx-light")
+
+
 def firefox() -> str:
     """Return the path of Firefox: $FIREFOX, or Debian's. Those of other packages may not read a directory of a test."""
     found = os.environ.get("FIREFOX") or shutil.which("firefox-esr")

@@ -76,6 +76,7 @@ UNREAD_BYTES: Final = 1 * MIB  # that a client may send on a stream before the m
 LONG_CALLS_MAX: Final = 5_000
 LONG_CALLS_PER_USER_MAX: Final = 2_500  # of these calls
 FETCH_WAIT_MS_MAX: Final = 20_000  # `syb-wait-ms`; below the time-outs that proxies have for a silent call
+STREAM_KEEPALIVE_S: Final = 5.0  # between a consumer's keepalives; far below the idle timeouts of proxies
 STREAM_AGE_S_MAX: Final = 3_600.0  # an older stream delivers no more messages, even if connections may become older
 # The session of a consume stream ends with the stream, unless the member dies. A stream may reach STREAM_AGE_S_MAX,
 # give or take a tenth. After that, consumers may work on its messages for LEASE_RENEWAL_MS_MAX.

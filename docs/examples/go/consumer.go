@@ -4,11 +4,16 @@ import (
 	"context"
 	"io"
 	"log"
+	"sync"
+	"time"
 
 	"example.com/orders/sybline"
 )
 
-const prefetch = 100 // messages here without an answer; 1 if each takes long, because others have to wait for them
+const (
+	prefetch  = 100             // unacked messages; 1 if each takes long, because the others have to wait for it
+	keepalive = 5 * time.Second // proxies close a stream that is silent, as it is while a handler works
+)
 
 // consume hands messages to a function until ctx is done.
 func (b *Broker) consume(ctx context.Context, queue string, handle func([]byte) error) error {
@@ -33,7 +38,15 @@ func (b *Broker) receive(ctx context.Context, queue string, handle func([]byte) 
 	if err != nil {
 		return err
 	}
-	stream.Send(&sybline.ConsumeRequest{Queue: queue, Credit: prefetch}) // if a Send fails, Recv tells why
+	var sending sync.Mutex // Send and CloseSend must not run concurrently
+	send := func(request *sybline.ConsumeRequest) {
+		sending.Lock()
+		defer sending.Unlock()
+		stream.Send(request) // if a Send fails, Recv returns the reason
+	}
+	send(&sybline.ConsumeRequest{Queue: queue, Credit: prefetch})
+	stopKeepalives := every(keepalive, func() { send(&sybline.ConsumeRequest{Keepalive: true}) })
+	defer stopKeepalives()
 
 	responses := make(chan *sybline.ConsumeResponse)
 	var failure error
@@ -58,14 +71,33 @@ func (b *Broker) receive(ctx context.Context, queue string, handle func([]byte) 
 			if !ok {
 				return failure
 			}
-			stream.Send(answer(ctx, response, handle))
+			if len(response.Ids) > 0 {
+				send(answer(ctx, response, handle))
+			}
 			isOpen = !response.Ending // no further message comes on this stream
 		}
 	}
+	stopKeepalives()
 	stream.CloseSend() // members give other consumers what has no answer, and not as failed
 	for range responses {
 	}
 	return failure
+}
+
+// every calls a function at an interval. No call runs after the returned function has returned.
+func every(interval time.Duration, call func()) func() {
+	stop := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-stop:
+				return
+			case <-time.After(interval):
+				call()
+			}
+		}
+	}()
+	return sync.OnceFunc(func() { stop <- struct{}{} })
 }
 
 // answer handles the messages of a response, and asks for as many further ones.

@@ -1,4 +1,5 @@
-const PREFETCH = 100; // messages here without an answer; 1 if each takes long, because others have to wait for them
+const PREFETCH = 100; // unacked messages; 1 if each takes long, because the others have to wait for it
+const KEEPALIVE_MS = 5_000; // proxies close a stream that is silent, as it is while a handler works
 
 /** Hand messages to a function until `signal` aborts. */
 export async function consume(broker, queue, signal, handle) {
@@ -18,16 +19,18 @@ async function receive(broker, queue, signal, handle) {
   let isBusy = false;
   const stop = () => isBusy || stream.end();
   signal.addEventListener('abort', stop);
+  const keepalives = setInterval(() => stream.writable && stream.write({ keepalive: true }), KEEPALIVE_MS);
   try {
     stream.write({ queue, credit: PREFETCH });
     for await (const response of stream) {
       if (stream.writableEnded) continue; // members give other consumers what has no answer, and not as failed
       isBusy = true;
-      stream.write(await answer(response, signal, handle));
+      if (response.ids.length > 0) stream.write(await answer(response, signal, handle));
       isBusy = false;
       if (response.ending || signal.aborted) stream.end();
     }
   } finally {
+    clearInterval(keepalives);
     signal.removeEventListener('abort', stop);
   }
 }

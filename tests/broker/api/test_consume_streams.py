@@ -462,3 +462,16 @@ async def test_an_answer_to_the_largest_id_is_too_late(client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[2**64 - 1])))
         assert (await consume.read()).answered_too_late == 1
+
+
+async def test_a_keepalive_gets_a_response_and_an_empty_request_does_not(client: Client) -> None:
+    await client.publish("q", b"slow work")
+    async with stream(client, "Consume") as consume:
+        await consume.write(pb.ConsumeRequest(queue="q", credit=1))
+        ids, _ = await receive(consume, 1)
+        for _ in range(2):
+            await consume.write(pb.ConsumeRequest(keepalive=True))
+            assert await consume.read() == pb.ConsumeResponse()
+        await consume.write(pb.ConsumeRequest())  # released clients send these, and expect no response
+        await consume.write(pb.ConsumeRequest(done=pb.MessageRanges(ids=ids)))
+        assert await consume.read() == pb.ConsumeResponse(answered=5)

@@ -87,6 +87,7 @@ class ConsumeStream:
         self._answers: deque[_Answers] = deque()
         self._answered = self._too_late = 0
         self._is_read = False  # the client sends no more
+        self._is_keepalive_due = False  # the client has sent a keepalive, and waits for a response
         self._ending = asyncio.Event()  # no further message is leased
         self._wake = asyncio.Event()
         self._room = asyncio.Event()  # for further answers
@@ -261,12 +262,14 @@ class ConsumeStream:
             reply.add_done_callback(note_outcome)
             reply.add_done_callback(lambda _: self._wake.set())
         self._answers.append(replies)
+        self._is_keepalive_due |= request.keepalive
 
     # --- what it gets ---
     async def _deliver(self) -> None:
         is_told = False
         while not (self._is_read and not self._answers):
             self._wake.clear()
+            is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
             response = self._confirm()
             deliveries = self._take_leased()
             self._is_measuring = self._credit_bytes is not None and bool(deliveries)
@@ -276,7 +279,7 @@ class ConsumeStream:
                 continue
             if self._ending.is_set() and not self._leases and not is_told:
                 response.ending = is_told = True
-            if response.ByteSize():
+            if is_keepalive or response.ByteSize():
                 await self._call.context.write(response.SerializeToString())
                 continue
             await self._wake.wait()

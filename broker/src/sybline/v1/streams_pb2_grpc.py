@@ -50,7 +50,8 @@ class StreamsServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Publish(self, request_iterator, context):
-        """Messages in, confirms out. A confirmed message is fsynced on a majority of members.
+        """Messages in, confirms out. A confirmed message is fsynced on a majority of members. A proxy may close an idle
+        stream, which loses nothing: open another one for the next frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -2,6 +2,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import com.google.protobuf.ByteString;
 import io.grpc.StatusException;
+import io.grpc.stub.BlockingClientCall;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import sybline.v1.StreamsOuterClass.ConsumeRequest;
@@ -10,7 +11,8 @@ import sybline.v1.StreamsOuterClass.MessageRanges;
 
 /** Hands the messages of a queue to a function. */
 final class Consumer {
-  private static final int PREFETCH = 100; // messages here without an answer; 1 if each takes long, because others have to wait for them
+  private static final int PREFETCH = 100; // unacked messages; 1 if each takes long, because the others have to wait for it
+  private static final int KEEPALIVE_S = 5; // proxies close a stream that is silent, as it is while a handler works
 
   private Consumer() { }
 
@@ -38,21 +40,48 @@ final class Consumer {
       throws StatusException, InterruptedException {
     var stream = broker.streams().consume();
     stream.write(ConsumeRequest.newBuilder().setQueue(queue).setCredit(PREFETCH).build());
-    for (var isEnding = false; !isEnding && !isStopping.get();) {
-      ConsumeResponse response;
-      try {
-        response = stream.read(1, SECONDS);
-      } catch (TimeoutException nothing) {
-        continue;
+    var keepalives = new Thread(() -> sendKeepalives(stream));
+    keepalives.start();
+    try {
+      for (var isEnding = false; !isEnding && !isStopping.get();) {
+        ConsumeResponse response;
+        try {
+          response = stream.read(1, SECONDS);
+        } catch (TimeoutException nothing) {
+          continue;
+        }
+        if (response == null) {
+          return;
+        }
+        if (response.getIdsCount() > 0) {
+          write(stream, answer(response, isStopping, handler));
+        }
+        isEnding = response.getEnding(); // no further message comes on this stream
       }
-      if (response == null) {
-        return;
-      }
-      stream.write(answer(response, isStopping, handler));
-      isEnding = response.getEnding(); // no further message comes on this stream
+    } finally {
+      keepalives.interrupt();
+      keepalives.join();
     }
     stream.halfClose();
     while (stream.read() != null) { } // members give other consumers what has no answer, and not as failed
+  }
+
+  private static void sendKeepalives(BlockingClientCall<ConsumeRequest, ConsumeResponse> stream) {
+    try {
+      while (true) {
+        SECONDS.sleep(KEEPALIVE_S);
+        write(stream, ConsumeRequest.newBuilder().setKeepalive(true).build());
+      }
+    } catch (InterruptedException | StatusException ended) {
+      // The stream has ended. If it failed, `read` throws the reason.
+    }
+  }
+
+  private static void write(BlockingClientCall<ConsumeRequest, ConsumeResponse> stream, ConsumeRequest request)
+      throws StatusException, InterruptedException {
+    synchronized (stream) { // writes must not run concurrently
+      stream.write(request);
+    }
   }
 
   /** Handle the messages of a response, and ask for as many further ones. */
