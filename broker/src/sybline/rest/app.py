@@ -30,6 +30,7 @@ from sybline.rest.calls import (
 )
 from sybline.rest.json_messages import read_message, show_message
 from sybline.rest.openapi import describe_api
+from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
 from sybline.rest.original_openapi import describe_original
 from sybline.rest.try_page import page_routes
@@ -79,8 +80,8 @@ def rest_routes(
     async def openapi(_: Request) -> Response:
         return JSONResponse(description)
 
-    described = Route("/openapi.json", openapi, methods=["GET"])
-    own = [described, *page_routes(), *_generic(answer), *path_routes(answer, PREFIX), *more(answer)]
+    described = build_routes({"/openapi.json": {"GET": Operation(openapi)}})
+    own = [*described, *page_routes(), *_generic(answer), *path_routes(answer, PREFIX), *more(answer)]
     return [Mount(PREFIX, routes=[*original_routes(answer), *own], middleware=[cors])]
 
 
@@ -88,7 +89,7 @@ def _generic(answering: Answering) -> Iterator[Route]:
     for service, described in SERVICES.items():
         for name in described.methods_by_name:
             serve = partial(_serve, answering, find_method(service, name), needs_session=name not in _OPEN)
-            yield Route(f"/{service}/{name}", serve, methods=["POST"])
+            yield from build_routes({f"/{service}/{name}": {"POST": Operation(serve, reads_body=True)}})
 
 
 async def _serve(answering: Answering, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:

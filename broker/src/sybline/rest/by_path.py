@@ -14,9 +14,10 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.rest.calls import Answering, Endpoint, HttpCall, build_routes, find_method, read_session
+from sybline.rest.calls import Answering, HttpCall, find_method, read_session
 from sybline.rest.json_messages import read_message, show_message
 from sybline.rest.openapi import DEFAULT_ANSWER, describe_message
+from sybline.rest.operations import Operation, build_routes
 
 
 class PathRoute(NamedTuple):
@@ -47,12 +48,13 @@ _PARAMETER: Final = re.compile(r"{(\w+)}")
 
 def path_routes(answering: Answering, prefix: str) -> Iterator[Route]:
     """Yield the routes. `prefix` is what their paths have in front of them."""
-    paths: dict[str, dict[str, Endpoint]] = {}
+    paths: dict[str, dict[str, Operation]] = {}
     for each in PATH_ROUTES:
         # Starlette decodes a path before it looks for a route, but names may contain `/`, which is %2F until then.
         raw_path = re.compile(re.escape(prefix) + _PARAMETER.sub(r"(?P<\1>[^/]+)", each.path) + "/?")
         path = each.path if "{username}" in each.path else _PARAMETER.sub(r"{\1:path}", each.path)
-        paths.setdefault(path, {})[each.method] = partial(_serve, answering, each, raw_path)
+        serve = partial(_serve, answering, each, raw_path)
+        paths.setdefault(path, {})[each.method] = Operation(serve, reads_body=each.method != "GET")
     yield from build_routes(paths)
 
 
@@ -66,7 +68,8 @@ async def _serve(answering: Answering, route: PathRoute, raw_path: re.Pattern[st
     def build(body: bytes) -> bytes:
         return read_message(body or route.alone, method.request(), fields).SerializeToString()
 
-    answer = await HttpCall(request, build, read_session(request)).answer(answering, method.path)
+    asked = build(b"") if route.method == "GET" else build
+    answer = await HttpCall(request, asked, read_session(request)).answer(answering, method.path)
     return JSONResponse(show_message(method.answer.FromString(answer)))
 
 

@@ -19,11 +19,11 @@ from starlette.routing import Route
 from sybline import limits
 from sybline.api.error_texts import BYTES_MAX, CallError, refuse
 from sybline.api.validation import too_large
+from sybline.rest.operations import API_HEADERS
 from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 Build = Callable[[bytes], bytes]  # the body of the request in, the encoded request of the method out
-_PASSED_ON: Final = ("syb-idempotency-key", "syb-repeated", "syb-wait-ms")
 STATUSES: Final = {
     "INVALID_ARGUMENT": 400,
     "UNAUTHENTICATED": 401,
@@ -98,7 +98,7 @@ class HttpCall:
         self.sent: Mapping[str, str] = {}  # headers before the answer: the token of a login
         self.request = request
         self._asked = asked
-        passed_on = ((key, request.headers[key]) for key in _PASSED_ON if key in request.headers)
+        passed_on = ((key, request.headers[key]) for key in API_HEADERS if key in request.headers)
         self._metadata = (*metadata, *passed_on)
         self._done: list[Callable[[Any], None]] = []
 

@@ -19,15 +19,14 @@ from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
 from sybline.rest.calls import (
     Answering,
-    Endpoint,
     HttpCall,
     Unauthorised,
-    build_routes,
     call_method,
     missing,
     read_session,
 )
 from sybline.rest.json_messages import read_object
+from sybline.rest.operations import Operation, build_routes
 from sybline.state_machine.commands import Permission
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
@@ -54,13 +53,14 @@ class OriginalChange:
 
 def original_routes(answering: Answering) -> Iterator[Route]:
     """Yield the routes."""
-    paths: dict[str, dict[str, Endpoint]] = {}
+    paths: dict[str, dict[str, Operation]] = {}
     for change in CHANGES:
-        paths.setdefault(change.path, {})[change.method] = partial(_carry_out, answering, change)
+        paths.setdefault(change.path, {})[change.method] = Operation(
+            partial(_carry_out, answering, change), reads_body=True
+        )
     reads: tuple[tuple[str, str, Any], ...] = (
         ("POST", "/login", _log_in),
         ("GET", "/login", _greet),
-        ("GET", "/queue/fetch", _fetch),
         ("GET", "/info/isLeader", _is_leader),
         ("GET", "/info/routing", _keys),
         ("GET", "/info/routing/{key:path}", _queues_of_key),
@@ -71,7 +71,9 @@ def original_routes(answering: Answering) -> Iterator[Route]:
         ("GET", "/info/accounts/roles/{username}", _roles_of),
     )
     for method, path, endpoint in reads:
-        paths.setdefault(path, {})[method] = partial(endpoint, answering)
+        paths.setdefault(path, {})[method] = Operation(partial(endpoint, answering), reads_body=method == "POST")
+    fetch = Operation(partial(_fetch, answering), query=("queue", "amount"), allows_head=False)
+    paths["/queue/fetch"] = {"GET": fetch}
     yield from build_routes(paths)
 
 
