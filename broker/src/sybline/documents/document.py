@@ -1,0 +1,63 @@
+"""What the readers have in common: the parsed document, their error, and their limits."""
+
+from codecs import BOM_UTF8
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from sybline.invisible_text import explain_encoding
+
+DEPTH_MAX: Final = 64  # levels of nesting
+VALUES_MAX: Final = 100_000  # by default. A parsed value takes up to 200 bytes, however short its text is
+_QUOTED_CHARACTERS_MAX: Final = 60
+
+KeyPath = Sequence[str | int]  # the keys and list indexes that lead from the root to a value
+
+
+class Document(NamedTuple):
+    """A parsed file."""
+
+    value: Any
+    find_line: Callable[[KeyPath], int | None]  # the line of an entry, from 1; None if it is not known
+
+
+class DocumentError(ValueError):
+    """A document is invalid. The message is one short line, and quotes no value, because any may be a secret."""
+
+    def __init__(self, reason: str, line: int | None = None, column: int | None = None) -> None:
+        super().__init__(reason, line, column)
+        self.reason = reason
+        self.line = line
+        self.column = column
+
+    def __str__(self) -> str:
+        if self.line is None:
+            return self.reason
+        column = "" if self.column is None else f", column {self.column}"
+        return f"line {self.line}{column}: {self.reason}"
+
+    def describe(self, source: object) -> str:
+        """Return the message with the name of the file before it: `a.yaml line 3, column 1: ...`."""
+        return f"{source}: {self}" if self.line is None else f"{source} {self}"
+
+
+class DocumentSyntaxError(DocumentError):
+    """The text does not follow the grammar of its format."""
+
+
+def decode_text(raw: bytes) -> str:
+    """Return UTF-8 text without its byte order mark.
+
+    Raises:
+        DocumentError: it has another encoding.
+    """
+    raw = raw.removeprefix(BOM_UTF8)
+    try:
+        return raw.decode()
+    except UnicodeDecodeError as error:
+        line = raw.count(b"\n", 0, error.start) + 1 if error.start else None
+    raise DocumentError(explain_encoding(raw), line)  # outside of `except`: that error holds the whole text
+
+
+def quote_key(key: str) -> str:
+    """Return a key for an error message: in quotes, shortened, and with unprintable characters escaped."""
+    return repr(key if len(key) <= _QUOTED_CHARACTERS_MAX else key[:_QUOTED_CHARACTERS_MAX] + "...")

@@ -1,0 +1,80 @@
+"""The YAML reader, and the choice between the two formats."""
+
+import traceback
+
+import pytest
+
+from sybline.documents.document import DocumentError
+from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml, read_yaml
+
+BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}, *a{n - 1}]\n" for n in range(1, 40))
+
+
+@pytest.mark.parametrize("text", ["no", "on", "060", "12:30", "2024-13-01", ".nan", "1e3", "0x10", "="])
+def test_a_scalar_keeps_its_spelling(text: str) -> None:
+    value = read_yaml(f"{text}:\n- {text}\n- '{text}'\n- !!str {text}".encode()).value
+    assert value == {text: [text] * 3}
+    assert [type(each) for each in value[text]] == [Unquoted, str, str]
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("# nothing\n", None),
+        ("\ufeff---\r\na: ~\r\nnull: 'null'\r\n---\r\n", {"a": None, "null": "null"}),
+        ('a: "\\ud83d\\udd25\\u2028"', {"a": "🔥\u2028"}),
+        ("- &a {x: 1, y: 1}\n- {y: 2, <<: [*a, {x: 3}]}", [{"x": "1", "y": "1"}, {"x": "1", "y": "2"}]),
+        ("'<<': {}", {"<<": {}}),
+    ],
+)
+def test_valid_yaml_is_read(text: str, value: object) -> None:
+    assert read_yaml(text.encode()).value == value
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("a:\n  b: hunter2\n  'b': 2", "line 3, column 3: the key 'b' is given twice, first in line 2"),
+        ("a: 1\n---\nb: hunter2", "line 3, column 1: a second document"),
+        ("a: 1 # hunter2\u2028b: 2", "line 1: U+2028 may or may not end the line"),
+        ("a:\n\tb: hunter2", "line 2, column 1: not valid YAML; there is a tab"),
+        ("a: 1\nb: 'hunter2\nc: 1\n", "line 2, column 4: not valid YAML; a quote is not closed"),
+        ("a: hunter2: b", "line 1, column 11: not valid YAML; check the indentation"),
+        ("a: *hunter2", "line 1, column 4: '*' starts an alias"),
+        ("a: &hunter2", "line 1, column 4: '&' starts an anchor"),
+        ("a: !hunter2", "line 1, column 4: '!' starts a tag"),
+        ("a: &a [*a]", "line 1, column 8: '*' starts an alias"),
+        ('a: "hunter2\\ud800"', "line 1, column 4: the escapes"),
+        ('a: "hunter2\\UFFFFFFFF"', "line 1: not valid YAML"),
+        ("\na: hunter2\x1b", "line 2: not valid YAML; there is a control character"),
+        ("[hunter2]: 1", "line 1, column 1: a key must be text"),
+        ("<<: hunter2", "line 1, column 1: '<<' merges"),
+        ("[" * 5000, "line 1, column 65: nested more than 64 levels deep"),
+        (BOMB, "line 15, column 18: more than 100000 values"),
+        (f"- &a {'x' * 20_000}\n" + "- *a\n" * 1000, "line 840, column 3: aliases repeat more than"),
+    ],
+    ids=lambda each: ascii(each[:30]),
+)
+def test_invalid_yaml_is_rejected_with_its_line_and_without_its_values(text: str, message: str) -> None:
+    with pytest.raises(DocumentError) as caught:
+        read_yaml(text.encode())
+    assert str(caught.value).startswith(message)
+    assert "hunter2" not in "".join(traceback.format_exception(caught.value))
+
+
+def test_the_line_of_an_entry_is_found() -> None:
+    document = read_yaml(b"a: &a\n  b:\n  - x\n  - y\nc: *a\n")
+    assert [document.find_line(path) for path in (["a", "b"], ["a", "b", 1], ["c", "b"], ["d"])] == [2, 4, 5, None]
+
+
+@pytest.mark.parametrize("name", ["a.json", "a.yaml", "-"])
+def test_json_is_read_as_json_whatever_the_file_is_called(name: str) -> None:
+    assert read_json_or_yaml('\ufeff{\n\t"a\u2028 b": 1\n}'.encode(), name).value == {"a\u2028 b": 1}
+    with pytest.raises(DocumentError, match="line 2, column 1: not valid JSON"):
+        read_json_or_yaml(b'{"a": "b"\n"c": 2}', name)
+
+
+def test_invalid_json_is_tried_as_yaml_unless_the_file_is_called_json() -> None:
+    assert read_json_or_yaml(b"{a: 060}", "a.yaml").value == {"a": "060"}
+    with pytest.raises(DocumentError, match="not valid JSON"):
+        read_json_or_yaml(b'{"a": 060}', "a.json")
