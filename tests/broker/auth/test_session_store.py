@@ -2,9 +2,11 @@
 
 import asyncio
 import itertools
+import re
 import socket
+import ssl
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -18,6 +20,7 @@ from sybline.auth.session_store import SessionStore, StoredSession, StoreOptions
 from tests.support.certificates import Authority, write_material
 from tests.support.ports import free_port
 from tests.support.redis_server import RedisServer
+from tests.support.waiting import HANG_S
 
 TOKEN = b"#" * 32
 SESSION = StoredSession(TOKEN, "ann", b"random", 1, "cluster", 2)
@@ -25,9 +28,8 @@ KEEP_MS = 3_600_000  # longer than any test
 RECOVERS_S = 240.0  # Redis may look for a new master several times on a busy machine
 LOGINS = 20  # at a time
 HOST = "Localhost"  # the package `redis` replaces `localhost` by its address, for which no certificate is valid here
-# As docs/operations/redis.md says.
-RIGHTS = "+get +set +del +ping"
-RIGHTS_IN_CLUSTER = f"{RIGHTS} +cluster|slots +command"
+PAGE = (Path(__file__).parents[3] / "docs/operations/redis.md").read_text(encoding="utf-8")
+RIGHTS, SENTINEL_RIGHTS = re.findall(r"^ACL SETUSER [^+]*(.*)$", PAGE, flags=re.MULTILINE)
 
 
 def named(*servers: RedisServer) -> tuple[tuple[str, int], ...]:
@@ -105,7 +107,7 @@ async def until_stored(store: SessionStore, token: bytes) -> None:
 async def test_tls_with_a_private_ca_a_client_certificate_and_a_user_with_few_rights(tmp_path: Path, tls: Tls) -> None:
     rights = f"user sybline on >secret ~r:session:* {RIGHTS}"
     server = RedisServer(tmp_path / "redis", ("user default off", rights), tls=tls.servers)
-    right = StoreOptions("single", named(server), "r", username="sybline", password="secret", **tls.options)
+    right = StoreOptions("single", named(server), "r", 2, username="sybline", password="secret", **tls.options)
     with running(server):
         async with opened(right) as store:
             assert await store.put(SESSION, keep_ms=KEEP_MS)
@@ -210,6 +212,7 @@ async def test_after_the_death_of_the_master_sentinel_names_another_one(
         RedisServer(
             tmp_path / f"sentinel-{number}",
             (
+                f"user watcher on >sentinel-password {SENTINEL_RIGHTS}",
                 "sentinel resolve-hostnames yes",
                 "sentinel announce-hostnames yes",
                 f"sentinel monitor sessions {HOST} {first.port} 2",
@@ -229,6 +232,8 @@ async def test_after_the_death_of_the_master_sentinel_names_another_one(
         username="sybline",
         password="member",
         master_name="sessions",
+        sentinel_username="watcher",
+        sentinel_password="sentinel-password",
         **tls.options,
     )
     with running(first, second, *sentinels):
@@ -269,7 +274,7 @@ async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_d
                 f"cluster-announce-hostname {HOST}",
                 "cluster-preferred-endpoint-type hostname",
                 "repl-diskless-sync-delay 0",
-                f"user sybline on >secret ~r:session:* {RIGHTS_IN_CLUSTER}",
+                f"user sybline on >secret ~r:session:* {RIGHTS}",
             ),
             tls=tls.servers,
         )
@@ -287,6 +292,12 @@ async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_d
             moving = ("--cluster-from", first, "--cluster-to", second, "--cluster-slots", "300", "--cluster-yes")
             await tls.redis_cli("--cluster", "reshard", addresses[0], *moving)
             assert [await store.get(token) for token in tokens] == list(map(session_of, tokens))
+            for node in nodes[:3]:  # the health check notices each single primary that is full
+                await tls.redis_cli("-p", str(node.port), "config", "set", "maxmemory", "1")
+                store.trouble = ""
+                await store.look()
+                assert "maxmemory" in store.trouble
+                await tls.redis_cli("-p", str(node.port), "config", "set", "maxmemory", "0")
             # A replica takes over only if it has had its master's data.
             assert await tls.redis_cli("-p", str(nodes[1].port), "wait", "1", "100000") == "1"
             for node in nodes:  # not before: a node that pauses for so long loses its slots
@@ -294,3 +305,159 @@ async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_d
             nodes[1].stop()
             for token in tokens:
                 await until_stored(store, token)
+
+
+class Endpoint:
+    """An address whose new connections go to `target`, as with a Service or a DNS name."""
+
+    def __init__(self, target: RedisServer) -> None:
+        self.target = target
+        self._relays: list[asyncio.Task[None]] = []
+
+    async def __aenter__(self) -> "Endpoint":
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self.address = self._server.sockets[0].getsockname()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._server.close()
+        await asyncio.wait_for(asyncio.gather(*self._relays), HANG_S)
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._relays.append(asyncio.create_task(self._relay(reader, writer)))
+
+    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+            with suppress(ConnectionError):
+                while data := await source.read(65_536):
+                    sink.write(data)
+            sink.close()
+
+        with closing(writer), suppress(ConnectionError):
+            from_target, to_target = await asyncio.open_connection(*self.target.address)
+            await asyncio.gather(copy(reader, to_target), copy(from_target, writer))
+
+
+async def command(server: RedisServer, *words: object) -> Any:
+    async with Redis(host="127.0.0.1", port=server.port, single_connection_client=True) as direct:
+        return await direct.execute_command(*words)
+
+
+async def until_healthy(store: SessionStore) -> None:
+    async with asyncio.timeout(RECOVERS_S):
+        await store.look()
+        while store.trouble:
+            await asyncio.sleep(0.05)
+            await store.look()
+
+
+@pytest.mark.usefixtures("redis_has_time")
+async def test_the_first_write_after_a_failover_behind_one_address_succeeds(tmp_path: Path) -> None:
+    old, new = RedisServer(tmp_path / "old"), RedisServer(tmp_path / "new")
+    with running(old, new):
+        async with Endpoint(old) as endpoint, opened(StoreOptions("single", (endpoint.address,), "r")) as store:
+            await store.look()
+            await command(old, "replicaof", *new.address)
+            endpoint.target = new
+            assert await store.put(SESSION, keep_ms=KEEP_MS)
+            assert await command(new, "exists", f"r:session:{TOKEN.hex()}")
+
+
+@pytest.mark.usefixtures("redis_has_time")
+@pytest.mark.parametrize(
+    ("harm", "repair", "error"),
+    [
+        ("config set maxmemory 1", "config set maxmemory 0", "maxmemory"),
+        ("config set min-replicas-to-write 1", "config set min-replicas-to-write 0", "replicas"),
+        ("acl setuser default -set", "acl setuser default +set", "'set'"),
+        ("acl setuser default -del", "acl setuser default +del", "'del'"),
+    ],
+)
+async def test_a_redis_that_serves_only_reads_is_unhealthy(tmp_path: Path, harm: str, repair: str, error: str) -> None:
+    server = RedisServer(tmp_path)
+    with running(server):
+        async with opened(StoreOptions("single", (server.address,), "r")) as store:
+            await store.put(SESSION, keep_ms=KEEP_MS)
+            await command(server, *harm.split())
+            for _ in range(2):
+                await store.look()
+                with suppress(StoreUnreachable):
+                    await store.put(SESSION, keep_ms=KEEP_MS)
+                assert await store.get(TOKEN) == SESSION
+                assert error in store.trouble
+            await command(server, *repair.split())
+            await until_healthy(store)
+            assert await command(server, "dbsize") == 1
+
+
+def cluster_node(directory: Path) -> RedisServer:
+    user = f"user sybline on >secret ~r:session:* {RIGHTS}"
+    return RedisServer(directory, (f"cluster-port {free_port()}", "cluster-enabled yes", user))
+
+
+def cluster_options(address: tuple[str, int]) -> StoreOptions:
+    return StoreOptions("cluster", (address,), "r", username="sybline", password="secret")
+
+
+async def test_a_redis_cluster_is_found_again_after_all_its_nodes_moved(tmp_path: Path) -> None:
+    old, new = cluster_node(tmp_path / "old"), cluster_node(tmp_path / "new")
+    with running(old, new):
+        for node in (old, new):
+            await command(node, "cluster", "addslotsrange", 0, 16_383)
+        async with Endpoint(old) as endpoint, opened(cluster_options(endpoint.address)) as store:
+            await until_healthy(store)
+            old.stop()
+            endpoint.target = new
+            await until_healthy(store)
+            await until_stored(store, TOKEN)
+
+
+@pytest.mark.usefixtures("redis_has_time")
+async def test_the_documented_permissions_allow_a_write_to_a_slot_that_is_migrating(tmp_path: Path) -> None:
+    source, target = cluster_node(tmp_path / "source"), cluster_node(tmp_path / "target")
+    with running(source, target):
+        slot = await command(source, "cluster", "keyslot", f"r:session:{TOKEN.hex()}")
+        await command(source, "cluster", "addslotsrange", 0, 16_382)
+        await command(target, "cluster", "addslots", 16_383)
+        bus_port = (await command(target, "config", "get", "cluster-port"))[b"cluster-port"]
+        await command(source, "cluster", "meet", *target.address, bus_port)
+        async with asyncio.timeout(RECOVERS_S):
+            for node in (source, target):
+                while b"cluster_state:ok" not in await command(node, "cluster", "info"):
+                    await asyncio.sleep(0.05)
+        for node, state, other in ((target, "importing", source), (source, "migrating", target)):
+            await command(node, "cluster", "setslot", slot, state, await command(other, "cluster", "myid"))
+        async with opened(cluster_options(source.address)) as store:
+            assert await store.put(SESSION, keep_ms=KEEP_MS)
+        assert await command(target, "dbsize") == 1
+
+
+@pytest.mark.usefixtures("redis_has_time")
+async def test_connections_share_one_tls_context(tmp_path: Path, tls: Tls, monkeypatch: pytest.MonkeyPatch) -> None:
+    server = RedisServer(tmp_path / "redis", tls=tls.servers)
+    with running(server):
+        async with opened(StoreOptions("single", named(server), "r", **tls.options)) as store:
+            monkeypatch.delattr(ssl, "create_default_context")
+            assert await asyncio.gather(*(store.get(bytes([number])) for number in range(64))) == [None] * 64
+
+
+@pytest.mark.usefixtures("redis_has_time")
+async def test_errors_contain_no_password() -> None:
+    def reject_hello(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)  # as Redis 5 does:
+        writer.write(b"-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `ann`, `hunter2`, \r\n")
+
+    writers: list[asyncio.StreamWriter] = []
+    server = await asyncio.start_server(reject_hello, "127.0.0.1", 0)
+    with closing(server), socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))  # and does not listen
+        for options, error in (
+            (StoreOptions("single", (server.sockets[0].getsockname(),), "r", password="hunter2"), "unknown command"),
+            (StoreOptions("sentinel", (unused.getsockname(),), "r", sentinel_password="hunter2"), "No master"),
+        ):
+            async with opened(options) as store:
+                await store.look()
+                assert error in store.trouble
+                assert "hunter2" not in store.trouble
+    for writer in writers:
+        writer.close()

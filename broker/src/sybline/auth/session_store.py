@@ -1,13 +1,14 @@
 """Sessions in Redis: one key for each token, by the hash of the token. Redis deletes a key when its time has come.
 
 Every command names one key, so a Redis Cluster needs no common slot. The package `redis` finds the server that takes
-writes, reconnects and repeats; this module only bounds how long that may take. The end of a session is in the log, not
-here (ADR-0011), because Redis may lose the latest writes.
+writes, reconnects and retries; this module bounds how long that may take, and starts over from the configured addresses
+when that is not enough. The end of a session is in the log, not here (ADR-0011), because Redis may lose the latest
+writes.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
+import ssl
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
@@ -19,7 +20,7 @@ from redis.asyncio.cluster import ClusterNode, RedisCluster
 from redis.asyncio.retry import Retry
 from redis.asyncio.sentinel import Sentinel
 from redis.backoff import ExponentialWithJitterBackoff, NoBackoff
-from redis.exceptions import RedisClusterException, RedisError
+from redis.exceptions import ReadOnlyError, RedisClusterException, RedisError, ResponseError
 
 log = structlog.get_logger(__name__)
 
@@ -28,7 +29,10 @@ ANSWER_S: Final = 2.0  # for one command, with all repeats
 _SOCKET_S: Final = 0.8
 _RETRIES: Final = 3
 _AWAY_S: Final = 0.5  # after a failure, no command tries again for so long: calls must not wait one after the other
-_CONNECTIONS_MAX: Final = 64
+_CONNECTIONS_MAX: Final = 32
+_PROBE_MS: Final = 10_000  # lifetime of a health check's key, in case the check cannot delete it
+_PROBE_KEYS_MAX: Final = 1_000  # keys to try in search of one for each primary of a Redis Cluster
+_ERRORS: Final = (RedisError, RedisClusterException, OSError)  # a TimeoutError is an OSError
 
 
 class StoreUnreachable(Exception):
@@ -67,16 +71,40 @@ class StoreOptions:
     key_file: Path | None = None
 
 
+def tls_context(options: StoreOptions) -> ssl.SSLContext | None:
+    """Return the TLS context that all connections share, or None without TLS.
+
+    Loading the system's CAs takes about 50 ms, so a running member calls this in a thread.
+
+    Raises:
+        OSError: the client certificate or its key cannot be used.
+    """
+    if not options.has_tls:
+        return None
+    context = ssl.create_default_context()
+    if options.ca:
+        context.load_verify_locations(cadata=options.ca)
+    if options.cert_file is not None:
+        context.load_cert_chain(options.cert_file, options.key_file)
+    return context
+
+
 class SessionStore:
     """Reads and writes the tokens of one realm."""
 
-    def __init__(self, options: StoreOptions) -> None:
-        """Connects with the first command, so a member starts without Redis."""
+    def __init__(self, options: StoreOptions, tls: ssl.SSLContext | None = None) -> None:
+        """Connects with the first command, so a member starts without Redis.
+
+        `tls`: the result of `tls_context`, if the caller has it already.
+        """
         self._prefix = f"{options.realm}:session:"
-        self._redis, self._sentinels = _connect(options)
+        self._options = options
+        self._tls = tls or tls_context(options)
+        self._redis, self._sentinels = _connect(options, self._tls)
         self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)  # without it, the client refuses further commands
+        self._running: set[asyncio.Future[None]] = set()  # one for each command, done when the command ends
         self._away_until_s = 0.0
-        self.trouble = ""  # why the last command was not carried out; "": it was, or there was none
+        self.trouble = ""  # the last error since a health check passed; "": there was none
 
     async def get(self, token_hash: bytes) -> StoredSession | None:
         """Return the session of a token; None: there is no such token.
@@ -116,17 +144,74 @@ class SessionStore:
         await self._ask(lambda: self._redis.delete(self._key(token_hash)))
 
     async def look(self) -> None:
-        """Ask for a key that does not exist, so that `trouble` is right also while no program logs in."""
-        with suppress(StoreUnreachable):
-            await self._try(lambda: self._redis.get(self._key(b"")))
+        """Run the health check, which alone clears `trouble`: a Redis that serves reads may still reject writes."""
+        is_healthy = (bool(self.trouble) and await self._start_over()) or await self._passes(self._redis)
+        if is_healthy and self.trouble:
+            self.trouble = ""
+            log.info("session_store_reached_again")
 
-    async def reconnect(self, options: StoreOptions) -> None:
-        """Use new connections with other options, and close the old ones after the commands under way."""
+    async def _start_over(self) -> bool:
+        """Switch to a new client if it passes the health check, and return whether it did.
+
+        The current client only knows the nodes that it discovered last, which may all be gone. It is kept otherwise,
+        because those nodes may be the only ones left.
+        """
+        redis, sentinels = _connect(self._options, self._tls)
+        try:
+            if await self._passes(redis):
+                await self._switch_to(redis, sentinels)
+        finally:
+            if self._redis is not redis:
+                await _close((redis, *sentinels))
+        return self._redis is redis
+
+    async def _passes(self, redis: Any) -> bool:
+        """Return whether each primary executes the commands that sessions need."""
+
+        async def probe(key: str) -> None:
+            await redis.set(key, b"", px=_PROBE_MS)
+            await redis.get(key)
+            await redis.delete(key)
+
+        async def probe_all() -> None:
+            keys = await self._probe_keys(redis)
+            for error in await asyncio.gather(*map(probe, keys), return_exceptions=True):
+                if error is not None:
+                    raise error
+
+        try:
+            await self._try(probe_all)
+        except StoreUnreachable:
+            return False
+        return True
+
+    async def _probe_keys(self, redis: Any) -> list[str]:
+        """Return one key for each primary. No token has such a key, because a token's hash is hexadecimal."""
+        keys = (f"{self._prefix}health:{number}" for number in range(_PROBE_KEYS_MAX))
+        if self._options.mode != "cluster":
+            return [next(keys)]
+        await redis.initialize()
+        primaries = len(redis.get_primaries())
+        by_primary: dict[str, str] = {}
+        for key in keys:
+            by_primary.setdefault(redis.get_node_from_key(key).name, key)
+            if len(by_primary) == primaries:
+                break
+        return list(by_primary.values())
+
+    async def reconnect(self, options: StoreOptions, tls: ssl.SSLContext | None) -> None:
+        """Use new connections with other options. `tls` is the result of `tls_context` for them."""
+        self._options, self._tls = options, tls
+        await self._switch_to(*_connect(options, tls))
+
+    async def _switch_to(self, redis: Any, sentinels: list[Any]) -> None:
+        """Use another client, and close the old one once its commands have finished."""
         old = (self._redis, *self._sentinels)
-        self._redis, self._sentinels = _connect(options)
+        self._redis, self._sentinels = redis, sentinels
         self._away_until_s = 0.0
         try:
-            await asyncio.sleep(ANSWER_S)
+            if self._running:
+                await asyncio.wait(self._running)  # each has a timeout
         finally:
             await _close(old)
 
@@ -143,23 +228,25 @@ class SessionStore:
             raise StoreUnreachable("it did not answer just now")
         try:
             return await self._try(command)
-        except StoreUnreachable:
-            self._away_until_s = now_s() + _AWAY_S
+        except StoreUnreachable as error:
+            if not isinstance(error.__cause__, ResponseError):  # a rejected write must not stop the reads
+                self._away_until_s = now_s() + _AWAY_S
             raise
 
     async def _try(self, command: Callable[[], Awaitable[Answer]]) -> Answer:
+        running: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._running.add(running)
         try:
             async with asyncio.timeout(ANSWER_S), self._connections:
-                answer = await command()
-        except (RedisError, RedisClusterException, OSError) as error:  # a TimeoutError is an OSError
+                return await command()
+        except _ERRORS as error:
             if not self.trouble:
                 log.warning("session_store_unreachable", error=_describe(error))
             self.trouble = _describe(error)
-            raise StoreUnreachable(str(error)) from error
-        if self.trouble:
-            self.trouble = ""
-            log.info("session_store_reached_again")
-        return answer
+            raise StoreUnreachable(self.trouble) from error
+        finally:
+            self._running.remove(running)
+            running.set_result(None)
 
 
 class _Sentinels(Sentinel):
@@ -179,7 +266,9 @@ class _Sentinels(Sentinel):
 
 
 def _describe(error: Exception) -> str:
-    return str(error) or f"no answer within {ANSWER_S:g} s"
+    # Redis 5 does not know HELLO, and repeats its arguments in the error. One of them is the password.
+    text = str(error).partition(", with args beginning with")[0]
+    return text or f"no answer within {ANSWER_S:g} s"
 
 
 async def _close(clients: Iterable[Any]) -> None:
@@ -187,46 +276,54 @@ async def _close(clients: Iterable[Any]) -> None:
         await each.aclose()
 
 
-def _connect(options: StoreOptions) -> tuple[Any, list[Any]]:
+def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, list[Any]]:
     """Return the client that takes commands, and those of the Sentinels. The clients have no base class in common."""
-    tls = _tls_options(options)
+    transport: dict[str, Any] = {"socket_timeout": _SOCKET_S, "socket_connect_timeout": _SOCKET_S}
+    if tls is not None:
+        transport["ssl"] = True
     common: dict[str, Any] = {
-        "socket_timeout": _SOCKET_S,
-        "socket_connect_timeout": _SOCKET_S,
+        "username": options.username or None,
+        "password": options.password or None,
         "health_check_interval": 15,
         "max_connections": _CONNECTIONS_MAX,
-        **tls,
+        "retry": Retry(ExponentialWithJitterBackoff(cap=0.3, base=0.02), _RETRIES),
+        **transport,
     }
-    own: dict[str, Any] = {"username": options.username or None, "password": options.password or None}
-    retry = Retry(ExponentialWithJitterBackoff(cap=0.3, base=0.02), _RETRIES)
+    redis: Any
+    sentinels: list[Any] = []
     if options.mode == "cluster":
-        nodes = [ClusterNode(host, port) for host, port in options.addresses]
-        return RedisCluster(startup_nodes=nodes, retry=retry, **own, **common), []
-    common |= {"db": options.database, "retry": retry}
-    if options.mode == "sentinel":
+        redis = RedisCluster(startup_nodes=[ClusterNode(host, port) for host, port in options.addresses], **common)
+        pools = list(redis.nodes_manager.startup_nodes.values())
+        if tls is not None:  # for the nodes that the client discovers
+            defaults = redis.nodes_manager.connection_kwargs
+            defaults["connection_class"] = _sharing(tls, defaults["connection_class"])
+    elif options.mode == "sentinel":
         sentinel_own = {
             "username": options.sentinel_username or None,
             "password": options.sentinel_password or None,
-            "socket_timeout": _SOCKET_S,
-            "socket_connect_timeout": _SOCKET_S,
             "retry": Retry(NoBackoff(), 0),  # ask the next Sentinel instead, because ANSWER_S is short
-            **tls,
+            **transport,
         }
         sentinel: Any = _Sentinels(options.addresses, sentinel_kwargs=sentinel_own)
-        return sentinel.master_for(options.master_name, **own, **common), sentinel.sentinels
-    ((host, port),) = options.addresses
-    return Redis(host=host, port=port, **own, **common), []
+        redis, sentinels = sentinel.master_for(options.master_name, db=options.database, **common), sentinel.sentinels
+        pools = [client.connection_pool for client in (redis, *sentinels)]
+    else:
+        ((host, port),) = options.addresses
+        # After a failover the old primary rejects writes. A retry reconnects, and so follows the address.
+        redis = Redis(host=host, port=port, db=options.database, retry_on_error=[ReadOnlyError], **common)
+        pools = [redis.connection_pool]
+    if tls is not None:
+        for pool in pools:
+            pool.connection_class = _sharing(tls, pool.connection_class)
+    return redis, sentinels
 
 
-def _tls_options(options: StoreOptions) -> Mapping[str, object]:
-    if not options.has_tls:
-        return {}
-    files = {"ssl_certfile": options.cert_file, "ssl_keyfile": options.key_file}
-    named = {name: str(path) for name, path in files.items() if path is not None}
-    return {
-        "ssl": True,
-        "ssl_cert_reqs": "required",
-        "ssl_check_hostname": True,
-        "ssl_ca_data": options.ca or None,
-        **named,
-    }
+def _sharing(tls: ssl.SSLContext, connection_class: Any) -> Any:
+    """Return a subclass whose connections use this context. `redis` has no option for that, and builds one for each."""
+
+    class SharedTlsConnection(connection_class):  # type: ignore[misc]  # one of several classes of redis
+        def __init__(self, **options: Any) -> None:
+            super().__init__(**options)
+            self.ssl_context.context = tls
+
+    return SharedTlsConnection

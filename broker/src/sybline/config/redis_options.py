@@ -10,7 +10,7 @@ import structlog
 from pydantic import SecretStr
 
 from sybline import limits
-from sybline.auth.session_store import SessionStore, StoreOptions
+from sybline.auth.session_store import SessionStore, StoreOptions, tls_context
 from sybline.config.settings import RedisSection, Settings, value_of, with_values
 from sybline.config.values import read_secret_text, split_redis_address
 from sybline.pause import Pause
@@ -40,7 +40,7 @@ class FollowedStore:
         self._pause = Pause()
         store_options(settings)  # its errors name the key of the file
         self._watched.load()
-        self.store = SessionStore(self._watched.made)
+        self.store = SessionStore(*self._watched.made)
 
     async def follow_files(self) -> None:
         """Look at the files and at the store for ever, and let the store connect again when the files changed."""
@@ -49,7 +49,7 @@ class FollowedStore:
             await self.store.look()
             if await asyncio.to_thread(self._watched.check):
                 log.info("redis_files_in_force")
-                await self.store.reconnect(self._watched.made)
+                await self.store.reconnect(*self._watched.made)
 
     def check_now(self) -> None:
         """Let `follow_files` look at the files at once."""
@@ -59,7 +59,7 @@ class FollowedStore:
         paths = {key: value_of(self._settings, key) for key in _FILES}
         return {key: read_file(Path(str(path))) for key, path in paths.items() if path is not None}
 
-    def _build(self, files: Mapping[str, bytes]) -> StoreOptions:
+    def _build(self, files: Mapping[str, bytes]) -> tuple[StoreOptions, ssl.SSLContext | None]:
         passwords = {}
         for key in _PASSWORDS:
             if (content := files.get(f"{key}_file")) is not None:
@@ -67,12 +67,15 @@ class FollowedStore:
                     passwords[key] = SecretStr(trim(read_secret_text(content)))
                 except ValueError as error:
                     raise BadMaterial(f"{key}_file: cannot be used: {error}") from error
-        return store_options(with_values(self._settings, passwords))
+        options = store_options(with_values(self._settings, passwords))
+        try:
+            return options, tls_context(options)
+        except OSError as error:  # the files changed since `store_options` checked them
+            raise BadMaterial(f"redis.cert_file and redis.key_file cannot be used: {error}") from error
 
 
 def _refused(error: BadContent) -> None:
-    # Redis's client reads the certificates again for each connection.
-    log.error("redis_files_refused", reason=str(error), advice="correct them: new connections may fail")
+    log.error("redis_files_refused", reason=str(error), advice="correct them; the previous ones stay in use")
 
 
 def store_options(settings: Settings) -> StoreOptions:
@@ -117,7 +120,7 @@ def _check_pair(redis: RedisSection) -> None:
         return
     named = f"redis.cert_file and redis.key_file: {str(redis.cert_file)!a} cannot be used"
     try:
-        ssl.create_default_context().load_cert_chain(redis.cert_file, redis.key_file)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(redis.cert_file, redis.key_file)
     except ssl.SSLError as error:
         raise BadMaterial(f"{named}: {(error.reason or 'no PEM').lower().replace('_', ' ')}") from error
     except OSError as error:
