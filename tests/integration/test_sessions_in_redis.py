@@ -40,6 +40,7 @@ async def test_programs_that_are_logged_in_notice_no_outage_of_redis_and_logins_
             async with Client(cluster.addresses[1]) as second, Client(cluster.addresses[2]) as stranger:
                 second.metadata = first.metadata
                 await second.publish("q", b"before")
+                assert (await cluster.metrics(1))["sybline_session_store_up"] == 1
                 redis.stop()
                 ends_s, published = time.monotonic() + OUTAGE_S, 1
                 while time.monotonic() < ends_s:
@@ -51,6 +52,7 @@ async def test_programs_that_are_logged_in_notice_no_outage_of_redis_and_logins_
                     await stranger.login()
                 status = await ask(cluster.addresses[2], "MemberStatus", admin.MemberStatusRequest())
                 assert status.session_store_unreachable_because
+                assert (await cluster.metrics(1))["sybline_session_store_up"] == 0
                 console = Gateway(Access((cluster.addresses[2],), "", ""))
                 assert await console.log_in(ADMIN, ADMIN_PASSWORD), "the console shows it only to users who get in"
                 await console.close()

@@ -42,6 +42,7 @@ def member_page() -> str:
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])
+    metrics.watch_session_store(lambda: True)
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
     return metrics.render().decode()
 

@@ -290,7 +290,8 @@ class MemberProcess:
         from sybline.api.stored_sessions import StoredSessions  # only with Redis, because its client takes memory
         from sybline.config.redis_options import FollowedStore
 
-        self._redis = FollowedStore(settings)
+        self._redis = redis = FollowedStore(settings)
+        self._metrics.watch_session_store(lambda: not redis.store.trouble)
         return StoredSessions(
             self._redis.store,
             log=self._member,

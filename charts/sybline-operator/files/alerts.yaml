@@ -111,6 +111,13 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps its old certificate: see tls_material_refused in its log"
           runbook_url: docs/tls.md#replacing-certificates
+      - alert: SyblineSessionStoreDown
+        expr: sybline_session_store_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Logins fail on {{ $labels.namespace }}/{{ $labels.pod }}: Redis is unreachable or rejects writes"
+          runbook_url: docs/operations/redis.md#health-check
       - alert: SyblineMemberRefusesSettings
         expr: increase(sybline_settings_reloads_refused_total[15m]) > 0
         labels: {severity: warning}

@@ -385,6 +385,14 @@ spec:
       expr: increase(sybline_tls_reloads_refused_total[15m]) > 0
       labels:
         severity: warning
+    - alert: SyblineSessionStoreDown
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/redis.md#health-check
+        summary: 'Logins fail on {{ $labels.namespace }}/{{ $labels.pod }}: Redis is unreachable or rejects writes'
+      expr: sybline_session_store_up == 0
+      for: 2m
+      labels:
+        severity: critical
     - alert: SyblineMemberRefusesSettings
       annotations:
         runbook_url: https://git.example/sybline/docs/configuration.md#changing-settings-of-a-running-member

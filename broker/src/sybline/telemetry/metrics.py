@@ -5,7 +5,7 @@ page. The metrics of the process and of Python come from prometheus_client.
 """
 
 import platform
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from importlib.metadata import version
 from typing import Final
 
@@ -37,6 +37,9 @@ _FSYNC: Final = Family("sybline_log_fsync_seconds", "histogram", "One write and 
 _PROPOSAL: Final = Family("sybline_raft_proposal_seconds", "histogram", "One command, from proposal to reply.")
 _CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Writing one checkpoint.")
 _LOGIN_FAILURES: Final = Family("sybline_login_failures_total", "counter", "Logins with a wrong password or user.")
+_SESSION_STORE: Final = Family(
+    "sybline_session_store_up", "gauge", "1 if Redis passes the health check, 0 if logins fail. Only with Redis."
+)
 _BUILD: Final = Family("sybline_build_info", "gauge", "Which version runs; always 1.")
 
 
@@ -55,6 +58,7 @@ class Metrics:
         self._member: MetricsSource | None = None
         self._tls: Sequence[TlsSource] = ()
         self._settings: SettingsSource | None = None
+        self._session_store_is_up: Callable[[], bool] | None = None
         self._queues = QueueTable()
         self._process = _build_process_registry()
 
@@ -110,6 +114,10 @@ class Metrics:
         """Show changes of the configuration file on every page from now on."""
         self._settings = source
 
+    def watch_session_store(self, is_up: Callable[[], bool]) -> None:
+        """Show the health of the session store on every page from now on."""
+        self._session_store_is_up = is_up
+
     def render(self) -> bytes:
         """Return the page, as of now."""
         parts = [
@@ -127,6 +135,8 @@ class Metrics:
             parts.append(write_tls(self._tls))
         if self._settings is not None:
             parts.append(write_settings(self._settings))
+        if self._session_store_is_up is not None:
+            parts.append(write_family(_SESSION_STORE, [("", int(self._session_store_is_up()))]))
         return "".join(parts).encode() + generate_latest(self._process)
 
     def _write_member(self, member: MetricsSource) -> list[str]:
