@@ -199,10 +199,10 @@ async def test_a_follower_tells_the_leader_of_a_poller_once_in_a_while(api: Api,
     await client.publish(queue, b"a")
     for _ in range(3):
         await client.fetch(queue)
-    assert api.log.notes == [note]
+    assert api.log.notes.count(note) == 1
     api.clock.now_s += limits.POLL_REPORT_MS / 1000
     await client.fetch(queue)
-    assert api.log.notes == [note, note]
+    assert api.log.notes.count(note) == 2
 
 
 async def test_a_poll_of_an_unknown_queue_is_not_remembered(api: Api, client: Client) -> None:
@@ -250,7 +250,7 @@ async def test_reg_w9_a_follower_asks_the_leader_who_polls(api: Api, client: Cli
     api.polls.note(queue, b"another session.")
     assert is_yes(api.polls.on_note(question_note(queue, consumer)))
     await client.nack(queue, message_id)
-    assert api.log.notes[-1] == question_note(queue, consumer)
+    assert question_note(queue, consumer) in api.log.notes
     assert await client.fetch(queue) == []
 
 

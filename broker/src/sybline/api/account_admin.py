@@ -34,6 +34,7 @@ class AccountAdministration:
         self._machine = parts.machine
         self._token_ms = parts.settings.token_ms
         self._stored = parts.stored_sessions
+        self._cluster_id = parts.cluster_id
         self._gate = gate
         self._accounts = accounts
 
@@ -51,6 +52,7 @@ class AccountAdministration:
             rights=map(_show_right, machine.permissions_of(caller.user)),
             token_ends_in_ms=self._left_ms(await self._gate.token_until_ms(call)),
             session=caller.consumer.hex(),
+            cluster_id=self._cluster_id,
         ).SerializeToString()
 
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:

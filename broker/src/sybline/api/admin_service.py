@@ -6,6 +6,7 @@ from typing import Any, Final
 from sybline.api.account_admin import AccountAdministration
 from sybline.api.accounts import AccountMethods
 from sybline.api.bodies import BodyReader
+from sybline.api.consumers import ConsumerDirectory
 from sybline.api.credentials import Credentials
 from sybline.api.gate import Gate
 from sybline.api.handlers import Edge, Method, Service
@@ -22,12 +23,15 @@ QUEUES_SERVICE_NAME: Final = "sybline.v1.Queues"
 ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 
-def build_admin_services(parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader) -> tuple[Service, ...]:
-    """Return the services."""
+def build_admin_services(
+    parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, consumers: ConsumerDirectory | None = None
+) -> tuple[Service, ...]:
+    """Return the services. `consumers` is None where these are the only services, so that nothing consumes."""
+    consumers = consumers or ConsumerDirectory(parts)
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)
     settings = SettingsAdministration(parts, gate)
-    queues = _queue_methods(QueueAdministration(parts, gate), MessageAdministration(parts, gate, bodies))
+    queues = _queue_methods(QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies))
     return (
         Service(ADMIN_SERVICE_NAME, edge, _member_methods(Members(parts, gate, credentials), settings, accounts)),
         Service(QUEUES_SERVICE_NAME, edge, queues),

@@ -75,11 +75,13 @@ class ConsumeStream:
         self._ready = long_calls.ready
         self._early = long_calls.early
         self._late = long_calls.answers
+        self._directory = long_calls.consumers
         self._call = call
         self._clock = parts.clock
         self._queue = ""
         self._consumer = Caller("", b"")
         self._credit = 0
+        self._prefetch = 0  # credit and unacked messages when the client last granted credit
         self._credit_bytes: int | None = None  # None: no limit
         self._unanswered = 0  # messages that the client has
         self._leases: deque[_Lease] = deque()  # in the order in which they were proposed
@@ -110,6 +112,7 @@ class ConsumeStream:
         is_broken = False
         try:
             await self._open_consumer()
+            self._directory.stream_opened(self._call, self._queue, self._consumer.consumer, lambda: self._prefetch)
             reading = asyncio.create_task(self._read(first))
             reading.add_done_callback(lambda _: self._end_reading())
             watching = asyncio.create_task(self._watch())
@@ -133,6 +136,7 @@ class ConsumeStream:
                 lease.reply.cancel()
             for task in tasks:
                 task.cancel()
+            self._directory.stream_closed(self._queue, self._consumer.consumer)
             self._ready.forget(self._queue, self._wake)
             self._early.withdraw(self._queue, self._lease_early)
             closing = asyncio.create_task(self._close(is_broken=is_broken))
@@ -242,6 +246,8 @@ class ConsumeStream:
             raise invalid("ranges", "answers to {} messages exceed the limit of {}", messages, CREDIT_MAX)
         self._unanswered = max(0, self._unanswered - messages)
         self._credit += request.credit
+        if request.credit:
+            self._prefetch = self._credit + self._unanswered
         if self._credit + self._unanswered > CREDIT_MAX:
             text = "credit for {} messages without an answer exceeds the limit of {}"
             raise invalid("credit", text, self._credit + self._unanswered, CREDIT_MAX)

@@ -72,9 +72,14 @@ def forget_origin(error: ErrorT) -> ErrorT:
     return error
 
 
-def no_session() -> CallError:
-    """Return the error of a missing, unknown, expired or revoked token. Old clients then log in again."""
-    return CallError("UNAUTHENTICATED", NO_SESSION_TEXT, "UNAUTHENTICATED")
+def no_session(cluster_id: str = "") -> CallError:
+    """Return the error of a missing, unknown, expired or revoked token. Old clients then log in again.
+
+    Like the realm of HTTP, `cluster_id` lets a login form show which cluster asks for the password.
+    """
+    error = CallError("UNAUTHENTICATED", NO_SESSION_TEXT, "UNAUTHENTICATED")
+    error.facts = {"cluster_id": cluster_id} if cluster_id else {}
+    return error
 
 
 def no_leader() -> CallError:

@@ -75,6 +75,8 @@ class Fetching:
         amount = min(request.amount, limits.FETCH_AMOUNT_MAX)
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
+        if has_work is not None and self._machine().may_consume(queue, caller.user):
+            self._long_calls.consumers.polled(call, queue, amount)
         answer = _NOTHING
         if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
             answer = await self._lease(call, queue, amount, is_repeated=is_repeated)

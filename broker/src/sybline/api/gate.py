@@ -23,6 +23,7 @@ class Gate:
         self._log = parts.log
         self._machine = parts.machine
         self._stored = parts.stored_sessions
+        self._cluster_id = parts.cluster_id
         self._has_audit_log = parts.has_audit_log
 
     async def find_caller(self, call: Call) -> Caller:
@@ -36,13 +37,13 @@ class Gate:
         """
         token = call.token()
         if token is None:
-            raise no_session()
+            raise no_session(self._cluster_id)
         caller = await self._look_up(*token)
         if caller is None:
             await self.catch_up(call)
             caller = await self._look_up(*token)
             if caller is None:
-                raise no_session()
+                raise no_session(self._cluster_id)
         return caller
 
     async def _look_up(self, token_hash: bytes, user: str | None) -> Caller | None:

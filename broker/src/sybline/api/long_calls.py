@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sybline import limits
+from sybline.api.consumers import ConsumerDirectory
 from sybline.api.early_leases import EarlyLeases
 from sybline.api.error_texts import refuse
 from sybline.api.late_answers import LateAnswers
@@ -25,6 +26,7 @@ class LongCalls:
 
     def __init__(self, parts: ApiParts) -> None:
         self.ready = ReadyQueues(parts.machine, parts.clock)
+        self.consumers = ConsumerDirectory(parts)
         self._consume_streams = 0
         parts.log.on_applied(self.ready.look, is_awaited=self._awaits_messages)
         self.early = EarlyLeases(parts.machine)

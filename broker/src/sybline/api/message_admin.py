@@ -52,12 +52,17 @@ class MessageAdministration:
         check_queue_name(request.name, field="name")
         if request.page_size > _IDS_MAX:
             raise invalid("page_size", "page_size {} exceeds the limit of {}", request.page_size, _IDS_MAX)
+        if request.id and request.after:
+            raise invalid("id", "id and after cannot be used together")
         holder = read_session_id(request.session, field="session") if request.session else b""
         await self._gate.catch_up(call)
         self._gate.check(call, Action.PEEK_QUEUE, (request.name,))
         if self._machine().queue(request.name) is None:
             raise queue_not_found(request.name)
-        messages = self._machine().peek(request.name, request.after, holder)
+        if request.id:
+            messages = self._machine().peek_one(request.name, request.id, holder)
+        else:
+            messages = self._machine().peek(request.name, request.after, holder)
         found = list(islice(messages, (request.page_size or _PEEKED) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
         page = _fitting(found[: request.page_size or _PEEKED], body_bytes_max)
@@ -65,7 +70,8 @@ class MessageAdministration:
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
             body, headers = contents.get(each.position, (b"", b""))
-            message = self._show(each, body[:body_bytes_max], headers)
+            message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers)
+            message.body_offset = request.body_offset
             size += message.ByteSize()
             if response.messages and size > _ANSWER_BYTES_MAX:
                 break

@@ -2,13 +2,14 @@
 
 Owns the leader's memory, the notes with which other members report to it and ask it, and how often they report. A new
 leader learns it from the next polls. The memory only serves to keep a nacked message away from the consumer that
-returned it, for a while.
+returned it, for a while. Notes of other kinds are passed on to `consumer_reports.py`.
 """
 
 from collections import OrderedDict
 from typing import Final
 
 from sybline import limits
+from sybline.api.consumer_reports import ReportedConsumers
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.clock import Clock
 
@@ -64,6 +65,7 @@ class PollMemory:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._queues: OrderedDict[str, _Lately] = OrderedDict()  # least recently polled first
+        self.consumers = ReportedConsumers(clock)
 
     def __len__(self) -> int:
         return len(self._queues)
@@ -90,6 +92,8 @@ class PollMemory:
     def on_note(self, note: bytes) -> bytes:
         """Handle a member's note and return the answer. The answer to a malformed note is empty."""
         kind, consumer = note[:1], note[1 : 1 + CONSUMER_BYTES]
+        if kind not in (_POLLED, _ASKED):
+            return self.consumers.on_note(note)
         try:
             queue = note[1 + CONSUMER_BYTES :].decode()
         except UnicodeDecodeError:
@@ -97,9 +101,7 @@ class PollMemory:
         if kind == _POLLED:
             self.note(queue, consumer)
             return b""
-        if kind == _ASKED:
-            return _YES if self.others_poll(queue, consumer) else _NO
-        return b""
+        return _YES if self.others_poll(queue, consumer) else _NO
 
 
 class PollReports:

@@ -5,6 +5,7 @@ from typing import Final, Literal
 
 from sybline import limits
 from sybline.api.call import Call
+from sybline.api.consumers import ConsumerDirectory
 from sybline.api.gate import Gate
 from sybline.api.paging import cut_page
 from sybline.api.parts import ApiParts
@@ -25,11 +26,12 @@ _NO_LIMIT: Final = -1  # of attempts
 class QueueAdministration:
     """The methods about queues."""
 
-    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+    def __init__(self, parts: ApiParts, gate: Gate, consumers: ConsumerDirectory) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._settings = parts.settings
         self._gate = gate
+        self._consumers = consumers
 
     # --- looking ---
     async def list_queues(self, call: Call, request: pb.ListQueuesRequest) -> bytes:
@@ -51,7 +53,10 @@ class QueueAdministration:
         machine, user = self._machine(), call.caller.user
         if not _sees_all(machine, user) and not _sees(machine, user, request.name):
             raise forbidden(Action.PEEK_QUEUE, request.name)
-        return pb.GetQueueResponse(queue=self._show(request.name)).SerializeToString()
+        consumers = await self._consumers.list_consumers(call, request.name) if request.with_consumers else []
+        queue = self._show(request.name)
+        queue.consumers.extend(consumers)
+        return pb.GetQueueResponse(queue=queue).SerializeToString()
 
     def _show(self, name: str) -> pb.Queue:
         """Return a queue as it is now.
@@ -176,7 +181,9 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "waiting": stats.parked,
             "bytes": stats.bytes,
             "consumers": stats.consumers,
-            "oldest_ms": 0 if stats.oldest_ms is None else max(1, now_ms - stats.oldest_ms),
+            "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
+            "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),
+            "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
         },
         totals={
             "published": counters.published,
@@ -191,6 +198,11 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "refused": counters.refused or None,
         },
     )
+
+
+def _age_ms(at_ms: int | None, now_ms: int) -> int:
+    """Return the time since an event as the API shows it: 0 means that there was none."""
+    return 0 if at_ms is None else max(1, now_ms - at_ms)
 
 
 def _attempts(stats: QueueStats) -> int | None:

@@ -116,7 +116,7 @@ class ApiServer:
         self.port = port  # the real port after the start
         self._health = HealthService(*_SERVICES)
         self._server: grpc.aio.Server | None = None
-        self._serving: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self._die = die
         self._gate = Gate(parts)
         self._edge = Edge(parts, self._gate)
@@ -150,7 +150,7 @@ class ApiServer:
         server.add_generic_rpc_handlers(
             (
                 build_mq_service(self._parts, self._gate, self._edge, self._bodies, self._long_calls),
-                *build_admin_services(self._parts, self._gate, self._edge, self._bodies),
+                *build_admin_services(self._parts, self._gate, self._edge, self._bodies, self._long_calls.consumers),
                 self._streams,
                 self._open_services(),
             )
@@ -158,7 +158,10 @@ class ApiServer:
         self.port = self._listen(server)
         await server.start()
         self._server = server
-        self._serving = supervise(_serve_on(server), name="client API", die=self._die)
+        self._tasks = [
+            supervise(_serve_on(server), name="client API", die=self._die),
+            supervise(self._long_calls.consumers.keep_reporting(), name="consumer reports", die=self._die),
+        ]
 
     async def answer(self, path: str, context: Context) -> bytes | CallError:
         """Carry out the call of a method by its gRPC path, for another protocol."""
@@ -177,8 +180,8 @@ class ApiServer:
         self._health.end()
         self._long_calls.end()
         server, self._server = self._server, None
-        if self._serving is not None:
-            self._serving.cancel()
+        for task in self._tasks:
+            task.cancel()
         if server is not None:
             now_s = asyncio.get_running_loop().time
             ends_s = now_s() + grace_s

@@ -4,7 +4,7 @@ The answer may be outdated unless the caller has waited for a barrier. Answers a
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, islice
 
 from msgspec import Struct, structs
 
@@ -43,6 +43,17 @@ class QueueStats(Struct, frozen=True):
     oldest_ms: int | None  # when its oldest message entered, to the second; None: empty
     counters: QueueCounters
     number: int = 0  # of this incarnation: a queue that is deleted and made again gets another one
+    oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
+    last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
+
+
+class Unacked(Struct, frozen=True):
+    """The messages that one consumer leases in a queue."""
+
+    consumer: bytes
+    user: str  # "": its session has been removed
+    messages: int
+    since_ms: int  # when the oldest lease was granted; renewals do not count
 
 
 class Credential(Struct, frozen=True):
@@ -201,6 +212,28 @@ class StateReads:
         """
         return peeking.peek(self._state.queues[queue], after, holder)
 
+    def peek_one(self, queue: str, position: int, holder: bytes = b"") -> Iterator[Peeked]:
+        """Like `peek`, but yield only the message with this position, if the queue has it."""
+        after = self._state.queues[queue].moves.key_of(position) - 1
+        return (each for each in islice(self.peek(queue, after, holder), 1) if each.position == position)
+
+    def has_unacked(self, queue: str, consumer: bytes) -> bool:
+        """Return whether a consumer leases messages of a queue; False also for an unknown queue."""
+        found = self._state.queues.get(queue)
+        return found is not None and consumer in found.holdings and found.holdings[consumer].messages > 0
+
+    def unacked(self, queue: str) -> Iterator[Unacked]:
+        """Yield what each consumer leases in a queue; nothing for an unknown queue."""
+        found = self._state.queues.get(queue)
+        if found is None:
+            return
+        since_ms: dict[bytes, int] = {}
+        for piece in found.leased:
+            since_ms[piece.holder] = min(piece.since_ms, since_ms.get(piece.holder, piece.since_ms))
+        for consumer, earliest_ms in since_ms.items():
+            session = self._state.sessions.get(consumer)
+            yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
+
     # --- accounts and sessions ---
     @property
     def is_bootstrapped(self) -> bool:
@@ -312,6 +345,8 @@ def _stats(queue: Queue) -> QueueStats:
         oldest_ms=_oldest_ms(queue),
         counters=counters.copied(),
         number=queue.number,
+        oldest_unacked_ms=queue.leased.earliest_since_ms(),
+        last_rejected_ms=queue.last_rejected_ms,
     )
 
 

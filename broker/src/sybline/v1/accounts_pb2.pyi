@@ -11,18 +11,20 @@ class WhoAmIRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session")
+    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session", "cluster_id")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_ENDS_IN_MS_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     username: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     rights: _containers.RepeatedCompositeFieldContainer[Right]
     token_ends_in_ms: int
     session: str
-    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ...) -> None: ...
+    cluster_id: str
+    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ..., cluster_id: _Optional[str] = ...) -> None: ...
 
 class Right(_message.Message):
     __slots__ = ("action", "allow", "deny")

@@ -8,6 +8,12 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class ConsumerKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CONSUMER_KIND_UNSPECIFIED: _ClassVar[ConsumerKind]
+    CONSUMER_KIND_STREAM: _ClassVar[ConsumerKind]
+    CONSUMER_KIND_POLLING: _ClassVar[ConsumerKind]
+
 class MessageState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     MESSAGE_STATE_UNSPECIFIED: _ClassVar[MessageState]
@@ -15,6 +21,9 @@ class MessageState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MESSAGE_STATE_LEASED: _ClassVar[MessageState]
     MESSAGE_STATE_DELAYED: _ClassVar[MessageState]
     MESSAGE_STATE_WAITING: _ClassVar[MessageState]
+CONSUMER_KIND_UNSPECIFIED: ConsumerKind
+CONSUMER_KIND_STREAM: ConsumerKind
+CONSUMER_KIND_POLLING: ConsumerKind
 MESSAGE_STATE_UNSPECIFIED: MessageState
 MESSAGE_STATE_READY: MessageState
 MESSAGE_STATE_LEASED: MessageState
@@ -22,7 +31,7 @@ MESSAGE_STATE_DELAYED: MessageState
 MESSAGE_STATE_WAITING: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +40,7 @@ class Queue(_message.Message):
     ACCESS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     TOTALS_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -39,7 +49,28 @@ class Queue(_message.Message):
     access: QueueAccess
     counts: QueueCounts
     totals: QueueTotals
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ...) -> None: ...
+    consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ...) -> None: ...
+
+class Consumer(_message.Message):
+    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    PREFETCH_FIELD_NUMBER: _ClassVar[int]
+    UNACKED_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_UNACKED_MS_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    username: str
+    address: str
+    member: str
+    kind: ConsumerKind
+    prefetch: int
+    unacked: int
+    oldest_unacked_ms: int
+    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ...) -> None: ...
 
 class QueueLimits(_message.Message):
     __slots__ = ("messages", "bytes", "deliveries")
@@ -60,7 +91,7 @@ class QueueAccess(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[str]] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueCounts(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms")
+    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +99,8 @@ class QueueCounts(_message.Message):
     BYTES_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     OLDEST_MS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_UNACKED_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_REJECTED_MS_AGO_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -75,7 +108,9 @@ class QueueCounts(_message.Message):
     bytes: int
     consumers: int
     oldest_ms: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ...) -> None: ...
+    oldest_unacked_ms: int
+    last_rejected_ms_ago: int
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
     __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused")
@@ -143,10 +178,12 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class GetQueueRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "with_consumers")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    with_consumers: bool
+    def __init__(self, name: _Optional[str] = ..., with_consumers: _Optional[bool] = ...) -> None: ...
 
 class GetQueueResponse(_message.Message):
     __slots__ = ("queue",)
@@ -251,18 +288,22 @@ class PurgeQueueResponse(_message.Message):
     def __init__(self, purged: _Optional[int] = ...) -> None: ...
 
 class PeekMessagesRequest(_message.Message):
-    __slots__ = ("name", "page_size", "after", "body_bytes_max", "session")
+    __slots__ = ("name", "page_size", "after", "body_bytes_max", "session", "id", "body_offset")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     BODY_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BODY_OFFSET_FIELD_NUMBER: _ClassVar[int]
     name: str
     page_size: int
     after: int
     body_bytes_max: int
     session: str
-    def __init__(self, name: _Optional[str] = ..., page_size: _Optional[int] = ..., after: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., session: _Optional[str] = ...) -> None: ...
+    id: int
+    body_offset: int
+    def __init__(self, name: _Optional[str] = ..., page_size: _Optional[int] = ..., after: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., session: _Optional[str] = ..., id: _Optional[int] = ..., body_offset: _Optional[int] = ...) -> None: ...
 
 class PeekMessagesResponse(_message.Message):
     __slots__ = ("messages", "next")
@@ -273,7 +314,7 @@ class PeekMessagesResponse(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[StoredMessage, _Mapping]]] = ..., next: _Optional[int] = ...) -> None: ...
 
 class StoredMessage(_message.Message):
-    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session")
+    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -283,6 +324,7 @@ class StoredMessage(_message.Message):
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    BODY_OFFSET_FIELD_NUMBER: _ClassVar[int]
     id: int
     state: MessageState
     body: bytes
@@ -292,7 +334,8 @@ class StoredMessage(_message.Message):
     headers: _streams_pb2.Headers
     dead_letter: _streams_pb2.DeadLetter
     session: str
-    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ...) -> None: ...
+    body_offset: int
+    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ...) -> None: ...
 
 class RedriveMessagesRequest(_message.Message):
     __slots__ = ("name", "ids", "count", "target", "reason")

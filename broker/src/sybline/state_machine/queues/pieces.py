@@ -21,6 +21,7 @@ CHUNK_PIECES: Final = 1024
 _SPARE_HISTORIES: Final = 32  # histories without a piece, kept until there are more
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
 _HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a piece, in their order
+_SINCE_FIELD: Final = 4  # of a history
 _PAGE: Final = struct.Struct("<II")  # pieces, histories
 ATTEMPTS_MAX: Final = (1 << 32) - 1  # of one message: a history has 32 bits for the number
 
@@ -85,6 +86,11 @@ class _PieceChunk(Paged):
         """Return a piece as a value."""
         size_bytes, entered_s, history = _ROW.unpack_from(self.rows, at * _ROW.size)
         return Piece(self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history]))
+
+    def earliest_since_ms(self) -> int:
+        """Return the smallest `since_ms`. Every listing asks for it, so this builds no pieces."""
+        used = {history for _, _, history in _ROW.iter_unpack(self.rows)}
+        return int(min(_HISTORY.unpack(self.histories[history])[_SINCE_FIELD] for history in used))
 
     def insert(self, at: int, piece: Piece) -> None:
         """Insert a piece before the one at `at`."""
@@ -304,6 +310,10 @@ class Pieces:
     def first(self) -> Piece | None:
         """Return the piece with the smallest key."""
         return self._chunks[0].piece(0) if self._chunks else None
+
+    def earliest_since_ms(self) -> int | None:
+        """Return the smallest `since_ms` of all pieces; None: there are none."""
+        return min((chunk.earliest_since_ms() for chunk in self._chunks), default=None)
 
     def __iter__(self) -> Iterator[Piece]:
         for chunk in self._chunks:

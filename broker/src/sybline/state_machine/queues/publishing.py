@@ -15,7 +15,7 @@ from sybline.state_machine.access import authenticate, authorise, forbidden, may
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun
 from sybline.state_machine.meta import Decision, Effect, Meta
-from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRefused, PartlyEnqueued, Reason, Refused
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.state import State
@@ -23,7 +23,7 @@ from sybline.state_machine.state import State
 _KEYS_NAMED_MAX = 10
 _ALL: Final = MappingProxyType[int, int]({})
 _SIZES_PER_RUN: Final = 16  # so many sizes cost a queue about as much as a run
-_WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_FITS)
+WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_FITS)
 
 
 class _Part(NamedTuple):
@@ -74,7 +74,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     for queue, load in loads.items():
         refused = _no_room(queue, load)
         if refused is not None:
-            return _count_refusal(queue, load, refused)
+            return _count_refusal(state, queue, load, refused)
     return lambda: _store(state, meta, command)
 
 
@@ -212,9 +212,9 @@ def _count_full_queues(state: State, command: EnqueueFrame, refusals: Mapping[in
             messages[run.key_number] += run.count
     for number, key in refusals.items():
         refused = key.refused
-        if refused.reason in _WITHOUT_ROOM:
+        if refused.reason in WITHOUT_ROOM:
             queue = state.queues[refused.subject]
-            count(queue.counters.refused, refused.reason.value, messages[number] - key.stored)
+            queue.count_rejected(refused.reason.value, messages[number] - key.stored, state.now_ms)
 
 
 def _refuse_key(state: State, caller: Caller, key: str) -> Refused | None:
@@ -290,11 +290,11 @@ def _no_room(queue: Queue, load: _Load) -> Refused | None:
     return None
 
 
-def _count_refusal(queue: Queue, load: _Load, refused: Refused) -> Effect:
+def _count_refusal(state: State, queue: Queue, load: _Load, refused: Refused) -> Effect:
     """Return the refusal, counted, because the counter shows an operator that the queue is too small."""
 
     def change() -> AnyReply:
-        count(queue.counters.refused, refused.reason.value, load.messages)
+        queue.count_rejected(refused.reason.value, load.messages, state.now_ms)
         return refused
 
     return change

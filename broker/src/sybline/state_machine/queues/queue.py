@@ -146,6 +146,7 @@ class Queue(Paged):
         "holdings",
         "keys",
         "last_key",
+        "last_rejected_ms",
         "leased",
         "moves",
         "name",
@@ -179,6 +180,8 @@ class Queue(Paged):
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages
         self.last_key = -1  # largest key ever given
+        # Log time of the last publish that found no room. It is only shown: no rule reads it, and no checkpoint has it.
+        self.last_rejected_ms: int | None = None
         self._counters = QueueCounters()
         self._pages = array(PAGE_NUMBERS)  # the pages that its own page leads to
 
@@ -251,6 +254,11 @@ class Queue(Paged):
             self.own_sizes.add(key, own_sizes)
         self.bytes += self.body_bytes(key, messages, size_bytes)
         self.last_key = key + messages - 1
+
+    def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
+        """Count messages of a publish that found no room."""
+        count(self.counters.refused, reason, messages)
+        self.last_rejected_ms = now_ms
 
     def next_key(self, index: int) -> int | None:
         """Return the key for a message that this log entry moves in; None: the entry has no numbers left."""

@@ -1,0 +1,105 @@
+"""The consumers of all members, as the leader knows them.
+
+The address and prefetch of a consumer are not in the replicated state: only the member that serves it knows them. So
+each member reports its consumers to the leader periodically, and any member can ask the leader. Reports and queries are
+notes of a barrier (`ReplicatedLog.barrier`). A leader of release 0.2.0 ignores them and responds with an empty note.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from msgspec import DecodeError, Struct, msgpack
+
+from sybline.clock import Clock
+
+REPORT_INTERVAL_S: Final = 5.0
+_EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disappear after this time.
+_REPORTED_MAX: Final = 50_000  # consumers; those with the oldest reports are dropped first
+_REPORT: Final = b"C"
+_QUERY: Final = b"L"
+_BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind and the header of the list.
+
+
+class ConsumerInfo(Struct, array_like=True):
+    """What a member knows about one consumer of one queue. Members exchange it, so add fields only at the end."""
+
+    queue: str
+    consumer: bytes
+    user: str
+    address: str
+    member: int
+    is_stream: bool
+    prefetch: int
+
+
+_consumers: Final = msgpack.Decoder(list[ConsumerInfo])
+_queries: Final = msgpack.Decoder(tuple[str, bytes])
+
+
+def report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
+    """Yield the notes that report these consumers to the leader."""
+    for batch in _batches(consumers):
+        yield _REPORT + batch
+
+
+def query_note(queue: str, after: bytes) -> bytes:
+    """Return the note that asks for the next consumers of a queue, in the order of their ids, after the id `after`."""
+    return _QUERY + msgpack.encode((queue, after))
+
+
+def read_response(note: bytes) -> list[ConsumerInfo]:
+    """Return the consumers in the response to a query. The list is empty if there are no more."""
+    return _consumers.decode(note) if note else []
+
+
+def _batches(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
+    batch: list[ConsumerInfo] = []
+    size = 0
+    for consumer in consumers:
+        own_size = len(msgpack.encode(consumer))
+        if size + own_size > _BATCH_BYTES_MAX:
+            yield msgpack.encode(batch)
+            batch, size = [], 0
+        batch.append(consumer)
+        size += own_size
+    if batch:
+        yield msgpack.encode(batch)
+
+
+class ReportedConsumers:
+    """The reports that this member has received as the leader."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        # By queue and consumer id, with the time at which the report expires. The oldest report is first.
+        self._reports: OrderedDict[tuple[str, bytes], tuple[float, ConsumerInfo]] = OrderedDict()
+
+    def on_note(self, note: bytes) -> bytes:
+        """Handle a report or a query, and return the response. The response to any other note is empty."""
+        kind, body = note[:1], note[1:]
+        try:
+            if kind == _REPORT:
+                self._store(_consumers.decode(body))
+            elif kind == _QUERY:
+                return self._query(*_queries.decode(body))
+        except (DecodeError, UnicodeDecodeError):
+            pass  # An exception in this hook would stop the leader.
+        return b""
+
+    def _store(self, consumers: Iterable[ConsumerInfo]) -> None:
+        expires_s = self._clock.monotonic_s() + _EXPIRY_S
+        for each in consumers:
+            self._reports[each.queue, each.consumer] = (expires_s, each)
+            self._reports.move_to_end((each.queue, each.consumer))
+        self._expire()
+
+    def _query(self, queue: str, after: bytes) -> bytes:
+        self._expire()
+        ids = sorted(consumer for name, consumer in self._reports if name == queue and consumer > after)
+        return next(_batches(self._reports[queue, consumer][1] for consumer in ids), b"")
+
+    def _expire(self) -> None:
+        reports, now_s = self._reports, self._clock.monotonic_s()
+        while reports and (len(reports) > _REPORTED_MAX or next(iter(reports.values()))[0] <= now_s):
+            reports.popitem(last=False)

@@ -1,0 +1,163 @@
+"""Tracks the consumers that this member serves, and lists those of the whole cluster.
+
+A listing merges three sources: this member's consumers, those that members have reported to the leader
+(`consumer_reports.py`), and the leases in the replicated state. A consumer with unacked messages is therefore listed
+even if its member does not report it, but then without its address and prefetch.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from sybline.api.call import Call
+from sybline.api.consumer_reports import REPORT_INTERVAL_S, ConsumerInfo, query_note, read_response, report_notes
+from sybline.api.parts import ApiParts
+from sybline.errors import SyblineError
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller
+from sybline.v1 import queues_pb2 as pb
+
+LISTED_MAX: Final = 1_000  # consumers of one queue
+POLLER_IDLE_S: Final = 60.0  # A poller without unacked messages is listed for this long after its last fetch.
+_POLLERS_MAX: Final = 5_000  # on this member; those with the oldest fetch are dropped first
+_POLLER_UPDATE_S: Final = 1.0  # A busy poller is recorded only this often, because every fetch would pay for it.
+_NEW_REPORTED_S: Final = 0.5  # New consumers are reported after this time at most.
+_ADDRESS_CHARACTERS_MAX: Final = 100
+_Key = tuple[str, bytes]  # queue, consumer id
+
+
+class _Stream(NamedTuple):
+    info: ConsumerInfo
+    prefetch: Callable[[], int]
+
+
+class _Poller(NamedTuple):
+    info: ConsumerInfo
+    polled_s: float
+
+
+class ConsumerDirectory:
+    """The consumers of this member."""
+
+    def __init__(self, parts: ApiParts) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._clock = parts.clock
+        self._reported = parts.polls.consumers
+        self._streams: dict[_Key, _Stream] = {}
+        self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
+        self._unreported: set[_Key] = set()
+
+    # --- tracking ---
+    def stream_opened(self, call: Call, queue: str, consumer: bytes, prefetch: Callable[[], int]) -> None:
+        """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
+        key = (queue, consumer)
+        self._streams[key] = _Stream(self._describe(call, key, is_stream=True, prefetch=0), prefetch)
+        self._unreported.add(key)
+
+    def stream_closed(self, queue: str, consumer: bytes) -> None:
+        """Stop tracking a stream. It may have failed before `stream_opened`."""
+        self._streams.pop((queue, consumer), None)
+        self._unreported.discard((queue, consumer))
+
+    def polled(self, call: Call, queue: str, amount: int) -> None:
+        """Track the caller of a fetch that asks for `amount` messages."""
+        key, now_s = (queue, call.caller.consumer), self._clock.monotonic_s()
+        known = self._pollers.get(key)
+        if known is None:
+            self._unreported.add(key)
+        elif now_s - known.polled_s < _POLLER_UPDATE_S:
+            return
+        self._pollers[key] = _Poller(self._describe(call, key, is_stream=False, prefetch=amount), now_s)
+        self._pollers.move_to_end(key)
+        if len(self._pollers) > _POLLERS_MAX:
+            self._unreported.discard(self._pollers.popitem(last=False)[0])
+
+    def _describe(self, call: Call, key: _Key, *, is_stream: bool, prefetch: int) -> ConsumerInfo:
+        address = unquote(call.context.peer().partition(":")[2])  # gRPC writes "ipv6:%5B::1%5D:50412".
+        member = self._log.status().member
+        return ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
+
+    def _local(self) -> dict[_Key, ConsumerInfo]:
+        """Return the consumers of this member. A poller that hangs no longer fetches, and must still be listed."""
+        machine, idle_s = self._machine(), self._clock.monotonic_s() - POLLER_IDLE_S
+        for key in [key for key, each in self._pollers.items() if each.polled_s < idle_s]:
+            if not machine.has_unacked(*key):
+                del self._pollers[key]
+                self._unreported.discard(key)
+        for stream in self._streams.values():
+            stream.info.prefetch = stream.prefetch()
+        return {key: each.info for key, each in (*self._pollers.items(), *self._streams.items())}
+
+    # --- reporting ---
+    async def keep_reporting(self) -> None:
+        """Report new consumers soon, and all of them periodically and to each new leader. Runs until cancelled."""
+        term, due_s = 0, 0.0
+        while True:
+            await asyncio.sleep(_NEW_REPORTED_S)
+            status, now_s = self._log.status(), self._clock.monotonic_s()
+            is_due = status.term != term or now_s >= due_s
+            if status.leader is None or not (is_due or self._unreported):
+                continue
+            consumers = [each for key, each in self._local().items() if is_due or key in self._unreported]
+            self._unreported.clear()
+            if is_due:
+                term, due_s = status.term, now_s + REPORT_INTERVAL_S
+            with suppress(SyblineError):  # The next periodic report repeats what the leader did not get.
+                for note in report_notes(consumers):
+                    await self._ask_leader(note, REPORT_INTERVAL_S)
+
+    async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
+        if self._log.status().role != "leader":
+            return await self._log.barrier(deadline_s=deadline_s, note=note)
+        await asyncio.sleep(0)  # Thousands of consumers must not block the loop.
+        return self._reported.on_note(note)
+
+    # --- listing ---
+    async def list_consumers(self, call: Call, queue: str) -> list[pb.Consumer]:
+        """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.
+
+        As with sessions, only a caller with the permission ListAccounts sees the names and addresses of other users.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        known: dict[bytes, ConsumerInfo] = {}
+        after = b""
+        while len(known) < LISTED_MAX and (
+            batch := read_response(await self._ask_leader(query_note(queue, after), call.remaining_s()))
+        ):
+            known.update((each.consumer, each) for each in batch)
+            after = batch[-1].consumer
+        known.update((each.consumer, each) for each in self._local().values() if each.queue == queue)
+
+        machine, now_ms = self._machine(), self._log.now_ms()
+        members = {each.id: each.name for each in self._log.membership().configuration.members}
+        # A stream closes its session when it ends, so it disappears before its last report expires.
+        listed = {
+            consumer: _show(each, members.get(each.member) or str(each.member))
+            for consumer, each in known.items()
+            if machine.has_session(Caller(each.user, consumer))
+        }
+        for held in machine.unacked(queue):
+            shown = listed.setdefault(held.consumer, pb.Consumer(session=held.consumer.hex(), username=held.user))
+            shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
+        if not machine.permits(call.caller.user, Action.LIST_ACCOUNTS):
+            for shown in listed.values():
+                if shown.username != call.caller.user:
+                    shown.username = shown.address = ""
+        return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
+
+
+def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
+    return pb.Consumer(
+        session=info.consumer.hex(),
+        username=info.user,
+        address=info.address,
+        member=member,
+        kind=pb.CONSUMER_KIND_STREAM if info.is_stream else pb.CONSUMER_KIND_POLLING,
+        prefetch=info.prefetch,
+    )
