@@ -43,7 +43,6 @@ metadata:
     app.kubernetes.io/instance: sybline-operator
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: kubectl
-
 ---
 # Source: sybline-operator/templates/crd.yaml
 # The definition of SyblineCluster. The API server refuses a resource that breaks the schema or a rule in this file. The
@@ -334,6 +333,9 @@ spec:
                       type: array
                       maxItems: 64
                       items: {type: string, minLength: 1, maxLength: 64}
+                    rest:
+                      description: Add the REST port, 7879, to the Service. If absent, only a Service of the type ClusterIP has it.
+                      type: boolean
                     annotations: &annotations
                       description: Annotations of the Service, such as those for a load balancer.
                       type: object
@@ -686,7 +688,7 @@ spec:
                       type: boolean
                       default: true
                     clients: &peers
-                      description: Peers that may reach the clients' port. The fields are those of a NetworkPolicy. If absent, all peers may; if the list is empty, none may.
+                      description: Peers that may reach the clients' ports, gRPC and REST. The fields are those of a NetworkPolicy. If absent, all peers may; if the list is empty, none may.
                       type: array
                       maxItems: 32
                       items:
@@ -735,7 +737,10 @@ spec:
                             message: a peer is either an ipBlock, or has a podSelector or a namespaceSelector
                     metrics:
                       <<: *peers
-                      description: Peers that may reach the metrics, such as Prometheus. If absent, all peers may; if the list is empty, none may.
+                      description: >-
+                        Peers that may reach the metrics, such as Prometheus. If absent, all peers may; if the list is empty,
+                        none may. Members serve REST on the metrics port only if all of these peers are also in clients, or if
+                        clients is absent.
                 paused:
                   description: If true, the operator changes nothing. Members go on serving.
                   type: boolean
@@ -881,7 +886,6 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblineclusters, syblineclusters/status, syblineclusters/scale]
     verbs: [get, list, watch]
-
 ---
 # Source: sybline-operator/templates/access.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -962,7 +966,6 @@ rules:
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
-
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -996,7 +999,6 @@ spec:
     app.kubernetes.io/instance: sybline-operator
   ports:
     - {name: http, port: 8080, targetPort: http, protocol: TCP}
-
 ---
 # Source: sybline-operator/templates/deployment.yaml
 apiVersion: apps/v1

@@ -13,7 +13,7 @@ import pytest
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.network import network_policy
-from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, Names
+from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, REST_PORT, Names
 from sybline_operator.resource.parsing import parse_spec
 from tests.e2e.api_server import own_namespace
 from tests.e2e.kube import Json, Kube, wait_for
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.kubernetes, pytest.mark.network_policies]
 
 IMAGE: Final = os.environ.get("SYBLINE_E2E_IMAGE", "sybline:0.1.0")
 PYTHON: Final = "/opt/sybline/bin/python"
-PORTS: Final = [CLIENT_PORT, HTTP_PORT, PEER_PORT]
+PORTS: Final = [CLIENT_PORT, HTTP_PORT, PEER_PORT, REST_PORT]
 LISTEN: Final = f"""\
 import signal, socket
 listening = [socket.create_server(("", port), backlog=64) for port in {PORTS}]
@@ -40,8 +40,8 @@ def is_open(port):
 print([port for port in {PORTS} if is_open(port)])
 """
 STARTED_S: Final = 110.0
-IN_FORCE_S: Final = 120.0  # from a changed policy to the nodes' filters; one look at all ports takes ten seconds
-SERVED: Final = [CLIENT_PORT, HTTP_PORT]  # to others than members
+IN_FORCE_S: Final = 120.0  # from a changed policy to the nodes' filters; one look at all ports takes some 15 seconds
+SERVED: Final = [CLIENT_PORT, HTTP_PORT, REST_PORT]  # to others than members
 
 
 class Door:
@@ -110,5 +110,5 @@ def test_strangers_reach_what_the_spec_gives_them_and_the_operator_what_it_needs
     open_to_all = [PORTS, SERVED, SERVED, SERVED]
     wait_for(lambda: f"{open_to_all}, not {reached()}", lambda: reached() == open_to_all, deadline_s=IN_FORCE_S)
     api.apply(policy(names, elsewhere.namespace, clients=[], metrics=[]))
-    open_to_none = [PORTS, SERVED, [], []]
+    open_to_none = [[CLIENT_PORT, HTTP_PORT, PEER_PORT], [CLIENT_PORT, HTTP_PORT], [], []]
     wait_for(lambda: f"{open_to_none}, not {reached()}", lambda: reached() == open_to_none, deadline_s=IN_FORCE_S)

@@ -138,7 +138,7 @@ async def test_a_dead_member_is_reported_and_started_again_and_the_others_go_on(
         "admin": {"username": "sybline", "password_file": str(password_file)},
     }
     assert password_file.stat().st_mode & 0o777 == 0o600
-    assert {tuple(member) for member in members.values()} == {("id", "grpc", "http", "pid")}
+    assert {tuple(member) for member in members.values()} == {("id", "grpc", "http", "rest", "pid")}
     password = password_file.read_text().strip()
     os.kill(members[1]["pid"], signal.SIGKILL)
     async with Client(members[2]["grpc"]) as client:

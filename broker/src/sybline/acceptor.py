@@ -12,6 +12,7 @@ from typing import Final
 LISTEN_BACKLOG: Final = 64
 ACCEPTS_PER_TURN_MAX = LISTEN_BACKLOG  # in one turn of the event loop
 RETRY_S = 0.2  # after an error, such as too many open files
+NO_ROOM_RETRY_S: Final = 0.01
 EVERY_ADDRESS: Final = ("", "0.0.0.0", "::")  # noqa: S104 - the values that settings may have
 
 
@@ -42,15 +43,22 @@ class Acceptor:
     """Accepts connections until it is closed."""
 
     def __init__(
-        self, listener: socket.socket, *, accepted: Callable[[socket.socket], None], failed: Callable[[OSError], None]
+        self,
+        listener: socket.socket,
+        *,
+        accepted: Callable[[socket.socket], None],
+        failed: Callable[[OSError], None],
+        has_room: Callable[[], bool] = lambda: True,
     ) -> None:
         """`accepted` gets each connection and must close it.
 
-        `failed` is told of an error; accepting goes on after it.
+        `failed` is told of an error; accepting goes on after it. While `has_room` returns False, new connections
+        wait in the backlog.
         """
         self._listener = listener
         self._accepted = accepted
         self._failed = failed
+        self._has_room = has_room
         self._loop = asyncio.get_running_loop()
         self._retry: asyncio.TimerHandle | None = None
         self._watch()
@@ -73,16 +81,22 @@ class Acceptor:
         self._retry = None
         self._loop.add_reader(self._listener, self._accept)
 
+    def _pause(self, delay_s: float) -> None:
+        self._loop.remove_reader(self._listener)
+        self._retry = self._loop.call_later(delay_s, self._watch)
+
     def _accept(self) -> None:
         for _ in range(ACCEPTS_PER_TURN_MAX):
+            if not self._has_room():
+                self._pause(NO_ROOM_RETRY_S)
+                return
             try:
                 connection, _ = self._listener.accept()
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
                 self._failed(error)
-                self._loop.remove_reader(self._listener)
-                self._retry = self._loop.call_later(RETRY_S, self._watch)
+                self._pause(RETRY_S)
                 return
             connection.setblocking(False)
             self._accepted(connection)

@@ -8,14 +8,14 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from importlib.metadata import version
 from typing import TYPE_CHECKING
 
 import structlog
-from starlette.routing import BaseRoute
+from starlette.types import ASGIApp
 
 from sybline import limits
 from sybline.api.parts import ApiParts, CertificateInUse, MemberFacts
@@ -40,11 +40,12 @@ from sybline.errors import REMOVED, FailStop
 from sybline.fail_stop import end_process
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
-from sybline.process_files import raise_open_files_limit
+from sybline.process_files import open_files_max, raise_open_files_limit
 from sybline.process_memory import settle_memory
 from sybline.replication.member import Member
 from sybline.replication.recovery.recovery_order import carry_out_file
-from sybline.rest.app import ERROR_HANDLERS, rest_routes
+from sybline.rest.app import RestApi
+from sybline.rest.errors import ERROR_HANDLERS
 from sybline.storage.errors import DISK_ADVICE
 from sybline.storage.files import DISK_ERRORS, RealFiles
 from sybline.storage.journal import CorruptData, DirectoryInUse
@@ -118,8 +119,11 @@ class MemberProcess:
         self._redis: FollowedStore | None = None
         self._common = SettingsInForce(lambda: self._member.machine, lambda: self._live.in_force)
         self._stored_sessions = self._build_stored_sessions()
+        self._rest_capacity = _fit_rest_connections(settings)
         self._api = self._build_api(polls)
+        self._rest = self._build_rest()
         self._http = self._build_http()
+        self._rest_listener = self._build_rest_listener()
         definitions = load_definitions(settings.definitions_file)
         self._takeover = Takeover(
             self._member,
@@ -181,6 +185,9 @@ class MemberProcess:
             await self._http.start()
             # Otherwise, if the start fails during a probe, the last line of the log is about the probe.
             undo.push_async_callback(self._http.stop)
+            if self._rest_listener is not None:
+                await self._rest_listener.start()
+                undo.push_async_callback(self._rest_listener.stop)
             await self._member.start()
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
@@ -189,6 +196,7 @@ class MemberProcess:
             await self._api.start()
             undo.pop_all()
         self._is_started = True
+        self._rest.requests.open()
         log.info("member_started", member=self._member.status().member)
 
     async def become_ready(self) -> None:
@@ -265,7 +273,10 @@ class MemberProcess:
             log.info("leadership_handed_over", done=moved)
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
-        await self._api.drain(max(0.0, ends_s - self._clock.monotonic_s()))
+        if self._rest_listener is not None:
+            self._rest_listener.stop_listening()
+        left_s = max(0.0, ends_s - self._clock.monotonic_s())
+        await asyncio.gather(self._rest.requests.drain(left_s), self._api.drain(left_s))
         if failing is not None:
             failing.cancel()
         await self._member.stop()
@@ -273,7 +284,7 @@ class MemberProcess:
             self._logging_losses.cancel()
             # In a cluster of one member, no other member would write the last ones.
             write_losses(self._member.machine.take_losses())
-        await self._http.stop()
+        await asyncio.gather(*(each.stop() for each in (self._http, self._rest_listener) if each is not None))
         if self._tls is not None:
             self._tls.stop()
         if self._stored_sessions is not None:
@@ -310,6 +321,7 @@ class MemberProcess:
             reflection=settings.grpc.reflection,
             connection_age_s=settings.grpc.connection_age_s,
             credentials=None if self._tls is None else self._tls.grpc_credentials(),
+            reserved_files=self._rest_capacity * _count_rest_ports(settings),
         )
 
     def _api_parts(self, polls: PollMemory) -> ApiParts:
@@ -338,23 +350,9 @@ class MemberProcess:
             ),
         )
 
-    def _build_http(self) -> HttpServer:
+    def _build_rest(self) -> RestApi:
         settings = self._settings
-        app = build_app(
-            metrics=self._metrics,
-            health=self,
-            metrics_need_certificate=settings.metrics.require_client_cert,
-            more=self._rest_routes(),
-            error_handlers=ERROR_HANDLERS,
-        )
-        tls = None if self._tls is None else self._tls.http_context
-        return HttpServer(app, host=settings.listen.host, port=settings.listen.http_port, tls=tls)
-
-    def _rest_routes(self) -> Sequence[BaseRoute]:
-        settings = self._settings
-        if not settings.rest.enabled:
-            return ()
-        return rest_routes(
+        return RestApi(
             self._api.answer,
             origins=[origin.strip() for origin in settings.rest.origins.split(",")],
             needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
@@ -362,6 +360,39 @@ class MemberProcess:
             more=definition_routes,
             describe_more=describe_definitions,
         )
+
+    def _build_http(self) -> HttpServer:
+        settings = self._settings
+        app = build_app(
+            metrics=self._metrics,
+            health=self,
+            metrics_need_certificate=settings.metrics.require_client_cert,
+            more=self._rest.mount(self._why_no_rest_on_http_port) if settings.rest.enabled else (),
+            error_handlers=ERROR_HANDLERS,
+        )
+        return self._listener(app, settings.listen.http_port, "HTTP")
+
+    def _build_rest_listener(self) -> HttpServer | None:
+        port = self._settings.listen.rest_port
+        if port is None or not self._settings.rest.enabled:
+            return None
+        routes = self._rest.mount()
+        app = build_app(
+            metrics=self._metrics, health=self, serves_metrics=False, more=routes, error_handlers=ERROR_HANDLERS
+        )
+        return self._listener(app, port, "REST")
+
+    def _listener(self, app: ASGIApp, port: int, purpose: str) -> HttpServer:
+        tls = None if self._tls is None else self._tls.http_context
+        host = self._settings.listen.host
+        return HttpServer(app, host, port, purpose=purpose, capacity=self._rest_capacity, tls=tls)
+
+    def _why_no_rest_on_http_port(self) -> str:
+        if self._live.in_force.rest.on_http_port:
+            return ""
+        port = self._settings.listen.rest_port
+        advice = "set listen.rest_port to serve it on another one" if port is None else f"use port {port}"
+        return f"REST is not served on this port (rest.on_http_port is false): {advice}"
 
     def _facts(self) -> MemberFacts:
         return MemberFacts(
@@ -435,6 +466,23 @@ def _carry_out_recovery_order(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
         carry_out_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))
+
+
+def _count_rest_ports(settings: Settings) -> int:
+    if not settings.rest.enabled:
+        return 0
+    return 1 if settings.listen.rest_port is None else 2
+
+
+def _fit_rest_connections(settings: Settings) -> int:
+    """Return how many REST connections each port takes. They must leave open files for storage, peers and gRPC."""
+    ports, wanted = _count_rest_ports(settings), settings.rest.max_connections
+    if not ports:
+        return 0
+    possible = int((open_files_max() - limits.OWN_OPEN_FILES_MAX) * limits.REST_OPEN_FILES_RATIO) // ports
+    if possible < wanted:
+        log.warning("rest_connections_limited_by_open_files", allowed=possible, wanted=wanted)
+    return min(wanted, possible)
 
 
 def _allow_open_files() -> None:

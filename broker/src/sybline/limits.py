@@ -228,10 +228,16 @@ LEADER_CALLS_PER_PEER_MAX: Final = 64  # requests about the membership that one 
 # The largest such request or answer. A view of all members fits.
 LEADER_CALL_BYTES_MAX: Final = 64 * KIB
 
-# --- the HTTP listener: health and metrics ---
-HTTP_CONNECTIONS_MAX: Final = 128  # probes and scrapers; with more the oldest is cut off
-# Whole seconds for the next request; a stuck one has twice as long at most.
-HTTP_KEEP_ALIVE_S: Final = 15
+# --- the HTTP listeners: health, metrics and REST ---
+REST_CONNECTIONS_DEFAULT: Final = 2_000  # on each port that serves REST; further ones get 503
+REST_CONNECTIONS_MAX: Final = 10_000
+REST_OPEN_FILES_RATIO: Final = 0.25  # the most that REST takes of the open files that are left for clients
+HTTP_CONNECTIONS_MAX: Final = 128  # beyond those, for probes and for the 503; with more the oldest is closed …
+HTTP_OVERFLOW_S_MIN: Final = 0.5  # … after it has had this long
+# An idle connection must outlast the proxy's own idle timeout, or the proxy reuses it while it is being closed and
+# responds with 502. The longest known one is 600 s, of Google's load balancer.
+PROXY_KEEP_ALIVE_S: Final = 620
+HTTP_STUCK_S: Final = 15  # to send a request or to read a response; the connection is closed after twice that at most
 HTTP_TLS_S: Final = 5.0  # for the handshake
 HTTP_READY_S: Final = 20.0  # /livez?wait=ready answers by then
 HTTP_STOP_S: Final = 2  # whole seconds, for answers under way

@@ -287,6 +287,9 @@ spec:
                       type: array
                       maxItems: 64
                       items: {type: string, minLength: 1, maxLength: 64}
+                    rest:
+                      description: Add the REST port, 7879, to the Service. If absent, only a Service of the type ClusterIP has it.
+                      type: boolean
                     annotations: &annotations
                       description: Annotations of the Service, such as those for a load balancer.
                       type: object
@@ -639,7 +642,7 @@ spec:
                       type: boolean
                       default: true
                     clients: &peers
-                      description: Peers that may reach the clients' port. The fields are those of a NetworkPolicy. If absent, all peers may; if the list is empty, none may.
+                      description: Peers that may reach the clients' ports, gRPC and REST. The fields are those of a NetworkPolicy. If absent, all peers may; if the list is empty, none may.
                       type: array
                       maxItems: 32
                       items:
@@ -688,7 +691,10 @@ spec:
                             message: a peer is either an ipBlock, or has a podSelector or a namespaceSelector
                     metrics:
                       <<: *peers
-                      description: Peers that may reach the metrics, such as Prometheus. If absent, all peers may; if the list is empty, none may.
+                      description: >-
+                        Peers that may reach the metrics, such as Prometheus. If absent, all peers may; if the list is empty,
+                        none may. Members serve REST on the metrics port only if all of these peers are also in clients, or if
+                        clients is absent.
                 paused:
                   description: If true, the operator changes nothing. Members go on serving.
                   type: boolean

@@ -23,6 +23,7 @@ RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status
 CLIENT_PORT: Final = 2221
 HTTP_PORT: Final = 7878
 PEER_PORT: Final = 1111
+REST_PORT: Final = 7879  # of the Services; see `manifests.rest` for that of a member
 PORTS: Final = {"grpc": CLIENT_PORT, "http": HTTP_PORT, "peer": PEER_PORT}  # of a member, with their names in objects
 
 

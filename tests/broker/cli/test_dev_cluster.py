@@ -50,6 +50,16 @@ def test_each_member_gets_valid_settings_that_fit_the_others(options: DevOptions
     assert len({settings.admin.password.get_secret_value() for settings in every}) == 1
 
 
+def test_members_have_rest_ports_only_on_request_and_each_its_own(options: DevOptions) -> None:
+    def rest_ports(asked: DevOptions) -> list[int | None]:
+        members = plan(asked, {"SYBLINE_LISTEN__REST_PORT": "7979"})
+        return [load_settings(None, member.environment).settings.listen.rest_port for member in members]
+
+    first = options.http_port + 5
+    assert rest_ports(options) == [None] * 3
+    assert rest_ports(replace(options, rest_port=first)) == [first, first + 1, first + 2]
+
+
 def test_secrets_are_made_once_for_their_owner_alone(options: DevOptions) -> None:
     plan(options)
     paths = [options.directory / "cluster-secret", options.password_file]

@@ -173,6 +173,7 @@ def test_a_tree_in_a_document_is_judged_by_the_same_rules_and_named_after_its_pl
 def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> None:
     live = {path for path, key in KEYS.items() if key.is_live}
     assert live == {
+        "rest.on_http_port",
         "grpc.shared_address",
         "log.level",
         "queues.bytes",
@@ -185,3 +186,18 @@ def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> Non
         "limits.memory_high_mark_bytes",
         "limits.memory_high_mark_ratio",
     }
+
+
+def test_the_optional_file_supplies_what_the_file_leaves_out_and_may_have_keys_of_later_releases(
+    tmp_path: Path,
+) -> None:
+    file, optional = tmp_path / "sybline.yaml", tmp_path / "sybline.yaml.optional"
+    file.write_text(yaml.safe_dump(START))
+    optional.write_text("queues: {lease_s: 7}\nlisten: {rest_port: 7879, later_port: 1}\n")
+    loaded = load_settings(file, {})
+    assert (loaded.settings.queues.lease_s, loaded.settings.listen.rest_port) == (300, 7879)
+    assert ["listen.later_port" in each for each in loaded.warnings] == [True]
+    for wrong in ("listen: {rest_port: many}", "listen: {rest_port: 7878}", "listen: [1]"):
+        optional.write_text(wrong)
+        with pytest.raises(ConfigError, match=r"sybline\.yaml\.optional"):
+            load_settings(file, {})

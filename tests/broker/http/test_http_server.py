@@ -260,7 +260,7 @@ def test_those_cut_off_while_they_open_leave_nothing_behind(monkeypatch: pytest.
 @pytest.mark.parametrize("sent", [b"", b"GET /livez HTTP/1.1\r\nhost:"])
 async def test_connections_that_never_finish_a_request_are_closed(monkeypatch: pytest.MonkeyPatch, sent: bytes) -> None:
     """Otherwise they would use up the connections that probes need."""
-    monkeypatch.setattr(limits, "HTTP_KEEP_ALIVE_S", 0.1)
+    monkeypatch.setattr(limits, "HTTP_STUCK_S", 0.1)
     async with serving() as site, dialled(site.server.port) as (reader, writer):
         writer.write(sent)
         async with asyncio.timeout(60):
@@ -268,14 +268,14 @@ async def test_connections_that_never_finish_a_request_are_closed(monkeypatch: p
                 assert await reader.read() == b""
 
 
-async def test_a_connection_in_use_stays_open(site: Site) -> None:
+async def test_an_idle_connection_stays_open_for_its_proxy(site: Site) -> None:
     seen: Mapping[H11Protocol, object] = {}
     async with dialled(site.server.port) as (reader, writer):
         for _ in range(4):
             writer.write(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n")
             assert await reader.readuntil(b"ok\n")
-            seen = site.server._close_unchanged(seen)
-            assert len(seen) == 1
+            seen = site.server._close_unchanged(site.server._close_unchanged(seen))
+    assert site.server._config.timeout_keep_alive > 600
 
 
 async def test_a_request_that_waits_for_the_member_is_not_cut_off(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,86 +2,19 @@
 
 import asyncio
 import base64
-import http.client
 import json
-from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
-from typing import Any
 from urllib.parse import quote
 
 import pytest
 
-from sybline.definitions.routes import definition_routes, describe_definitions
-from sybline.http.app import build_app
-from sybline.http.server import HttpServer
 from sybline.replication.interface import MemberIdentity
-from sybline.rest.app import ERROR_HANDLERS, rest_routes
 from sybline.rest.calls import SERVICES
 from sybline.state_machine import versions
-from sybline.telemetry.metrics import Metrics
-from tests.broker.http.test_http_server import Health
-from tests.support.api_server import Api, serving_api
+from tests.broker.rest.rest_site import BODY_BYTES_MAX, HOST, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, SYBLINE
 from tests.support.memory_membership import JOINER
 
-HOST = "127.0.0.1"
-BODY_BYTES_MAX = 5 << 20  # raised
 SEED = 21  # of schemathesis
-
-
-@dataclass
-class RestAnswer:
-    status: int
-    text: str
-    headers: Mapping[str, str]
-
-    @property
-    def data(self) -> Any:
-        return json.loads(self.text)
-
-
-@dataclass
-class Site:
-    port: int
-    api: Api
-    headers: dict[str, str] = field(default_factory=dict)
-
-    async def ask(self, method: str, path: str, body: object = None, **headers: str) -> RestAnswer:
-        """Send a request; `body` as JSON, unless it is bytes."""
-        content = body if isinstance(body, bytes) else None if body is None else json.dumps(body).encode()
-        return await asyncio.to_thread(self._ask, method, f"/api/v1{path}", content, {**self.headers, **headers})
-
-    def _ask(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> RestAnswer:
-        connection = http.client.HTTPConnection(HOST, self.port, timeout=60)
-        try:
-            connection.request(method, path, body, headers)
-            answer = connection.getresponse()
-            return RestAnswer(answer.status, answer.read().decode(), {k.lower(): v for k, v in answer.getheaders()})
-        finally:
-            connection.close()
-
-    async def log_in(self, user: str = ADMIN, password: str = ADMIN_PASSWORD) -> None:
-        token = (await self.ask("POST", "/login", {"username": user, "password": password})).data["token"]
-        self.headers = {"Authorization": "Basic " + base64.b64encode(f"{user}:{token}".encode()).decode()}
-
-
-@pytest.fixture
-async def site() -> AsyncIterator[Site]:
-    async with serving_api(body_bytes_max=BODY_BYTES_MAX) as api:
-        routes = rest_routes(
-            api.server.answer,
-            origins=["*"],
-            request_bytes_max=api.server.request_bytes_max,
-            more=definition_routes,
-            describe_more=describe_definitions,
-        )
-        app = build_app(metrics=Metrics(), health=Health(), more=routes, error_handlers=ERROR_HANDLERS)
-        server = HttpServer(app, HOST, 0)
-        await server.start()
-        made = Site(server.port, api)
-        await made.log_in()
-        yield made
-        await server.stop()
 
 
 # --- the original's routes ---

@@ -19,7 +19,8 @@ from sybline import limits
 from sybline.clock import SystemClock
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
-from sybline.rest.app import ERROR_HANDLERS, rest_routes
+from sybline.rest.app import RestApi
+from sybline.rest.errors import ERROR_HANDLERS
 from sybline.telemetry.metrics import Metrics
 from sybline.tls.member_tls import MemberTls, TlsPlan
 from tests.broker.http.test_http_server import Health
@@ -114,14 +115,16 @@ async def serving(
     metrics = Metrics()
     metrics.watch_tls(tls.stores)
     async with serving_api(credentials=tls.grpc_credentials()) as api:
+        rest = RestApi(api.server.answer, origins=["*"], needs_certificate=client_auth == "required")
+        rest.requests.open()
         app = build_app(
             metrics=metrics,
             health=Health(),
             metrics_need_certificate=metrics_need_certificate,
-            more=rest_routes(api.server.answer, origins=["*"], needs_certificate=client_auth == "required"),
+            more=rest.mount(),
             error_handlers=ERROR_HANDLERS,
         )
-        server = HttpServer(app, LOCALHOST, 0, tls=tls.http_context, die=pytest.fail)
+        server = HttpServer(app, LOCALHOST, 0, capacity=1, tls=tls.http_context, die=pytest.fail)
         await server.start()
         tls.start(pytest.fail)
         try:
@@ -283,7 +286,7 @@ async def test_connections_whose_end_is_never_answered_count_as_open(
             for _ in range(10):
                 silent.enter_context(await asyncio.to_thread(_ask_without_a_goodbye, site.http.port, context))
             assert (await site.get("/livez"))[0] == 200
-            assert len(site.http._server.server_state.connections) <= 3
+            assert len(site.http._server.server_state.connections) <= 1 + 3
 
 
 # --- new certificates ---

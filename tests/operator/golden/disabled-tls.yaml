@@ -73,6 +73,7 @@ data:
   sybline.yaml: "admin:\n  password_file: /etc/sybline/admin/password\nmember:\n  bootstrap_seed_file: /etc/sybline/seed/member\n\
     \  cluster_id: shop.orders\n  data_dir: /data/sybline\n  recovery_file: /etc/sybline/recovery/order\npeer:\n  secret_file:\
     \ /etc/sybline/peer/secret\ntls:\n  enabled: false\n"
+  sybline.yaml.optional: "listen:\n  rest_port: 7879\n"
 kind: ConfigMap
 metadata:
   labels:
@@ -112,14 +113,21 @@ spec:
     port: 1111
     protocol: TCP
     targetPort: peer
-  - name: grpc
+  - appProtocol: kubernetes.io/h2c
+    name: grpc
     port: 2221
     protocol: TCP
     targetPort: grpc
-  - name: http
+  - appProtocol: http
+    name: http
     port: 7878
     protocol: TCP
     targetPort: http
+  - appProtocol: http
+    name: rest
+    port: 7879
+    protocol: TCP
+    targetPort: 7879
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: sybline
@@ -149,6 +157,11 @@ spec:
     port: 2221
     protocol: TCP
     targetPort: grpc
+  - appProtocol: http
+    name: rest
+    port: 7879
+    protocol: TCP
+    targetPort: 7879
   selector:
     app.kubernetes.io/name: sybline
     sybline.io/cluster: orders
@@ -267,6 +280,9 @@ spec:
           protocol: TCP
         - containerPort: 1111
           name: peer
+          protocol: TCP
+        - containerPort: 7879
+          name: rest
           protocol: TCP
         readinessProbe:
           failureThreshold: 2

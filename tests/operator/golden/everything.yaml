@@ -77,6 +77,7 @@ data:
     \ main\n  mode: sentinel\n  password_file: /etc/sybline/redis/password\n  sentinel_password_file: /etc/sybline/redis/sentinel_password\n\
     \  sentinel_username: watcher\n  username: sybline\nsessions:\n  realm: shop\n  store: redis\ntls:\n  ca_file: /etc/sybline/tls/ca.crt\n\
     \  cert_file: /etc/sybline/tls/tls.crt\n  client_auth: required\n  enabled: true\n  key_file: /etc/sybline/tls/tls.key\n"
+  sybline.yaml.optional: "listen:\n  rest_port: 7879\nrest:\n  on_http_port: false\n"
 kind: ConfigMap
 metadata:
   labels:
@@ -116,14 +117,21 @@ spec:
     port: 1111
     protocol: TCP
     targetPort: peer
-  - name: grpc
+  - appProtocol: tls
+    name: grpc
     port: 2221
     protocol: TCP
     targetPort: grpc
-  - name: http
+  - appProtocol: tls
+    name: http
     port: 7878
     protocol: TCP
     targetPort: http
+  - appProtocol: tls
+    name: rest
+    port: 7879
+    protocol: TCP
+    targetPort: 7879
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: sybline
@@ -279,6 +287,9 @@ spec:
           protocol: TCP
         - containerPort: 1111
           name: peer
+          protocol: TCP
+        - containerPort: 7879
+          name: rest
           protocol: TCP
         readinessProbe:
           failureThreshold: 2
@@ -520,6 +531,8 @@ spec:
           app: shop
     ports:
     - port: 2221
+      protocol: TCP
+    - port: 7879
       protocol: TCP
     - port: 9000
       protocol: TCP

@@ -74,6 +74,7 @@ data:
     \  cluster_id: shop.orders\n  data_dir: /data/sybline\n  recovery_file: /etc/sybline/recovery/order\npeer:\n  secret_file:\
     \ /etc/sybline/peer/secret\ntls:\n  ca_file: /etc/sybline/tls/ca.crt\n  cert_file: /etc/sybline/tls/tls.crt\n  client_auth:\
     \ none\n  enabled: true\n  key_file: /etc/sybline/tls/tls.key\n"
+  sybline.yaml.optional: "listen:\n  rest_port: 7879\n"
 kind: ConfigMap
 metadata:
   labels:
@@ -113,14 +114,21 @@ spec:
     port: 1111
     protocol: TCP
     targetPort: peer
-  - name: grpc
+  - appProtocol: tls
+    name: grpc
     port: 2221
     protocol: TCP
     targetPort: grpc
-  - name: http
+  - appProtocol: tls
+    name: http
     port: 7878
     protocol: TCP
     targetPort: http
+  - appProtocol: tls
+    name: rest
+    port: 7879
+    protocol: TCP
+    targetPort: 7879
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: sybline
@@ -150,6 +158,11 @@ spec:
     port: 2221
     protocol: TCP
     targetPort: grpc
+  - appProtocol: tls
+    name: rest
+    port: 7879
+    protocol: TCP
+    targetPort: 7879
   selector:
     app.kubernetes.io/name: sybline
     sybline.io/cluster: orders
@@ -268,6 +281,9 @@ spec:
           protocol: TCP
         - containerPort: 1111
           name: peer
+          protocol: TCP
+        - containerPort: 7879
+          name: rest
           protocol: TCP
         readinessProbe:
           failureThreshold: 2
@@ -434,6 +450,8 @@ spec:
       protocol: TCP
   - ports:
     - port: 2221
+      protocol: TCP
+    - port: 7879
       protocol: TCP
   - ports:
     - port: 7878

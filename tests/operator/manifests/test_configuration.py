@@ -147,4 +147,4 @@ def test_a_live_key_that_does_not_fit_what_members_start_with_waits_for_the_rest
 
 
 def test_the_file_is_what_the_config_map_holds() -> None:
-    assert config_map(wanted(queues={"lease_s": 5}), "text")["data"] == {CONFIG_KEY: "text"}
+    assert config_map(wanted(queues={"lease_s": 5}), "text")["data"][CONFIG_KEY] == "text"

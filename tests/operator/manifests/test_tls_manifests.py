@@ -64,7 +64,7 @@ def test_probes_and_gateways_speak_what_the_members_speak() -> None:
         probes = (found[f"{kind}Probe"] for kind in ("liveness", "readiness"))
         assert {probe["httpGet"]["scheme"] for probe in probes} == {scheme}
         assert f"http.client.{scheme}Connection(" in found["startupProbe"]["exec"]["command"][-1]
-        [port] = network.client_service(desired)["spec"]["ports"]
+        port, _ = network.client_service(desired)["spec"]["ports"]
         assert port["appProtocol"] == protocol
 
 

@@ -71,9 +71,9 @@ OPTIONS: Final = (
 )
 
 
-def _connections_limit() -> tuple[str, int]:
+def _connections_limit(reserved_files: int) -> tuple[str, int]:
     """Return the option that bounds connections: they must not take the open files that storage and members need."""
-    left = open_files_max() - limits.OWN_OPEN_FILES_MAX
+    left = open_files_max() - limits.OWN_OPEN_FILES_MAX - reserved_files
     return "grpc.max_allowed_incoming_connections", min(limits.CLIENT_CONNECTIONS_MAX, left)
 
 
@@ -102,10 +102,12 @@ class ApiServer:
         reflection: bool,
         connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
         credentials: grpc.ServerCredentials | None = None,
+        reserved_files: int = 0,
         die: Die = end_process,
     ) -> None:
         """`host` "": all interfaces. `port` 0: any free port. `credentials` None: plain text.
 
+        `reserved_files`: open files that gRPC must leave to the clients of other listeners.
         `die` is called if gRPC stops serving by itself, because it closes its port then and raises no error.
         """
         self._parts = parts
@@ -113,6 +115,7 @@ class ApiServer:
         self._reflection = reflection
         self._connection_age_s = connection_age_s
         self._credentials = credentials
+        self._reserved_files = reserved_files
         self.port = port  # the real port after the start
         self._health = HealthService(*_SERVICES)
         self._server: grpc.aio.Server | None = None
@@ -141,7 +144,7 @@ class ApiServer:
             options=(
                 *OPTIONS,
                 ("grpc.max_receive_message_length", self._parts.read_bytes_max),
-                _connections_limit(),
+                _connections_limit(self._reserved_files),
                 *_connection_age(self._connection_age_s),
             ),
             compression=grpc.Compression.NoCompression,  # old clients cannot decompress (wire §3)

@@ -49,6 +49,12 @@ def add_to(commands: Any) -> None:
             help=f"of member 1, the others take the next ones (default: {default})",
         )
     parser.add_argument(
+        "--rest-port",
+        type=whole_number(1, limits.PORT_MAX),
+        metavar="P",
+        help="a port only for REST, likewise (default: none; REST is on the HTTP port in any case)",
+    )
+    parser.add_argument(
         "--console-port",
         type=whole_number(0, limits.PORT_MAX),
         default=8080,
@@ -84,5 +90,6 @@ def run(arguments: argparse.Namespace) -> int:
         password_file=(arguments.password_file or directory / "admin-password").absolute(),
         with_tls=arguments.tls,
         console_port=arguments.console_port,
+        rest_port=arguments.rest_port,
     )
     return run_cluster(options, as_json=arguments.output == "json", restart=arguments.restart, with_demo=arguments.demo)

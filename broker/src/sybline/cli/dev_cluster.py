@@ -46,6 +46,7 @@ class DevOptions:
     password_file: Path  # a copy of the one in the directory
     with_tls: bool = False
     console_port: int = 0  # if it is in use, any free one
+    rest_port: int | None = None
 
     def ports(self, member: int) -> Mapping[str, int]:
         """Return the ports of a member by setting. The next member has the next ports."""
@@ -53,6 +54,7 @@ class DevOptions:
             "listen.grpc_port": self.grpc_port + member - 1,
             "listen.http_port": self.http_port + member - 1,
             "listen.peer_port": self.peer_port + member - 1,
+            **({} if self.rest_port is None else {"listen.rest_port": self.rest_port + member - 1}),
         }
 
 
@@ -104,11 +106,12 @@ def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> M
         "tls.enabled": str(options.with_tls).lower(),
         "tls.directory": str(_tls_path(options) / f"member-{member}"),
     }
-    others = names_that_set(settings)
+    others = names_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
     return MemberPlan(
         id=member,
         grpc_address=f"{HOST}:{ports['listen.grpc_port']}",
         http_address=f"{HOST}:{ports['listen.http_port']}",
+        rest_address=f"{HOST}:{ports.get('listen.rest_port', ports['listen.http_port'])}",
         log_path=options.directory / f"member-{member}.log",
         ca_path=_tls_path(options) / "ca-cert.pem" if options.with_tls else None,
         environment={

@@ -132,6 +132,7 @@ class _Run:
                 "id": member.plan.id,
                 "grpc": member.plan.grpc_address,
                 "http": member.plan.http_address,
+                "rest": member.plan.rest_address,
                 "pid": member.pid,
             }
             for member in self._fleet.members.values()
@@ -158,6 +159,7 @@ class _Run:
                     f"  member {number}: gRPC {member.plan.grpc_address}, {member.plan.http_url}, pid {member.pid}"
                     for number, member in members.items()
                 ),
+                f"REST: {first.rest_url}",
                 f"Console: {console}, user {ADMIN}, password in {self._password_file}",
                 f"Logs: {first.log_path.with_name('member-*.log')}",
                 "",

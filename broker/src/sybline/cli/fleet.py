@@ -41,6 +41,7 @@ class MemberPlan:
     id: int
     grpc_address: str
     http_address: str
+    rest_address: str
     log_path: Path
     environment: Mapping[str, str]
     ca_path: Path | None = None  # of the CA to trust; None: plain text
@@ -48,7 +49,16 @@ class MemberPlan:
     @property
     def http_url(self) -> str:
         """Return the URL of its HTTP port."""
-        return f"{'http' if self.ca_path is None else 'https'}://{self.http_address}"
+        return f"{self._scheme}://{self.http_address}"
+
+    @property
+    def rest_url(self) -> str:
+        """Return the base URL of its REST API."""
+        return f"{self._scheme}://{self.rest_address}/api/v1"
+
+    @property
+    def _scheme(self) -> str:
+        return "http" if self.ca_path is None else "https"
 
 
 class RunningMember:

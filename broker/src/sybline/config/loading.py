@@ -1,15 +1,16 @@
 """From sources to settings: collect, parse, compare, and either settings or every problem at once.
 
-Precedence: command line, environment, file, default of an image, default. Reads the configuration file and the files of
-secrets.
+Precedence: command line, environment, file, optional file, default of an image, default. Reads the configuration files
+and the files of secrets.
 """
 
 import hashlib
 import math
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pydantic import SecretStr, ValidationError
 from pydantic_core import ErrorDetails
@@ -17,7 +18,7 @@ from pydantic_core import ErrorDetails
 from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.original_names import NAMES, find_missing, implied_by, read_original_names
-from sybline.config.problems import ConfigError, not_allowed
+from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
 from sybline.config.rules import check_together, missing
 from sybline.config.settings import KEYS, Settings, value_of, with_values
 from sybline.config.sources import (
@@ -48,6 +49,22 @@ _FOR_TLS: Final = ("tls.", "metrics.", "member.cluster_id")
 PLAIN_TEXT_WARNING = "TLS is off: clients and members talk in plain text"
 
 
+def optional_file(file: Path) -> Path:
+    """Return the path of the optional file that belongs to a configuration file.
+
+    Its unknown keys are warnings, and older releases do not read it at all. So a tool such as the operator can provide
+    new settings without knowing which release a member runs.
+    """
+    return Path(f"{file}.optional")
+
+
+class Contents(NamedTuple):
+    """The contents of the configuration file and of its optional file."""
+
+    main: bytes = b""
+    optional: bytes = b""
+
+
 @dataclass(frozen=True, slots=True)
 class Source:
     """Where the settings of a member come from; its file may be read again while it runs."""
@@ -56,24 +73,26 @@ class Source:
     environment: Mapping[str, str] = field(repr=False)  # may have secrets
     overrides: Mapping[str, str]
 
-    def read(self) -> bytes:
-        """Return the present content of the file.
+    def read(self) -> Contents:
+        """Return the present contents of the files.
 
         Raises:
             ConfigError: there is none, or it cannot be read.
         """
         if self.file is None:
             raise ConfigError(("no file was given",))
-        return read_content(self.file)
+        optional = optional_file(self.file)
+        has_optional = os.path.exists(optional)  # noqa: PTH110 - Path.exists raises for some paths
+        return Contents(read_content(self.file), read_content(optional) if has_optional else b"")
 
-    def load(self, content: bytes) -> "Loaded":
-        """Return the settings that follow from this content of the file.
+    def load(self, content: Contents) -> "Loaded":
+        """Return the settings that follow from these contents of the files.
 
         Raises:
             ConfigError: they cannot be used; it has every reason.
         """
         try:
-            reading = Reading() if self.file is None else read_yaml(self.file, content)
+            reading = Reading() if self.file is None else _read_files(self.file, content)
         except ConfigError as error:
             reading = _unread(error)
         return _load(self, content, reading)
@@ -87,7 +106,7 @@ class Loaded:
     warnings: tuple[str, ...]
     names: Mapping[str, str]  # how each key was written that is not a default
     source: Source
-    content: bytes = field(repr=False)  # of the file
+    content: Contents = field(repr=False)
     # For each secret with white space around it, the values that release 0.1.0 may have read: first from this source,
     # then from the other kind, a variable or a file. Hashes were made of them, and members of that release show them.
     earlier_secrets: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
@@ -95,7 +114,7 @@ class Loaded:
     @property
     def sha256(self) -> str:
         """Return the digest of the file's content in hex; "": there is no file."""
-        return "" if self.source.file is None else hashlib.sha256(self.content).hexdigest()
+        return "" if self.source.file is None else hashlib.sha256(self.content.main).hexdigest()
 
 
 def load_settings(
@@ -110,11 +129,11 @@ def load_settings(
     path = trim_path(written) if trim(written) else None
     source = Source(path, environment, overrides or {})
     if path is None:
-        return source.load(b"")
+        return source.load(Contents())
     try:
         content = source.read()
     except ConfigError as error:
-        return _load(source, b"", _unread(error))
+        return _load(source, Contents(), _unread(error))
     return source.load(content)
 
 
@@ -134,11 +153,21 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     return settings
 
 
+def _read_files(file: Path, content: Contents) -> Reading:
+    """Return the keys of the configuration file, and those of the optional file that it does not set."""
+    reading, optional = read_yaml(file, content.main), read_yaml(optional_file(file), content.optional)
+    reading.warnings += [f"{each} (ignored)" for each in optional.problems if UNKNOWN_KEY in each]
+    reading.given = {**optional.given, **reading.given}
+    reading.problems += [each for each in optional.problems if UNKNOWN_KEY not in each]
+    reading.unusable |= optional.unusable
+    return reading
+
+
 def _unread(error: ConfigError) -> Reading:
     return Reading(problems=list(error.problems), is_unread=True)
 
 
-def _load(source: Source, content: bytes, file: Reading) -> Loaded:
+def _load(source: Source, content: Contents, file: Reading) -> Loaded:
     own = read_environment(source.environment, also_known=NAMES)
     defaults = read_defaults(source.environment)
     overrides = read_overrides(source.overrides)
@@ -160,6 +189,7 @@ def _load(source: Source, content: bytes, file: Reading) -> Loaded:
     settings, unreadable, found = _read_secret_files(settings, given, earlier_secrets)
     problems += [*found, *([] if file.is_unread else _check_together(settings, given, wrong | unreadable))]
     warnings = (
+        *file.warnings,
         *original.warnings,
         *_find_overridden(original.given, own.given),
         *choice.warnings,

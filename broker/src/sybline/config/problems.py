@@ -15,6 +15,7 @@ from sybline.watched_files import BadContent
 if TYPE_CHECKING:
     from sybline.config.settings import Settings
 
+UNKNOWN_KEY: Final = ": unknown key"
 HIDDEN = "(not shown)"
 _PASSWORD_IN_URL: Final = re.compile(r"://[^/,]*@")
 
@@ -61,4 +62,4 @@ def not_allowed(name: str, value: object, allowed: str, *, is_secret: bool = Fal
 def unknown(name: str, word: str, known: Iterable[str]) -> str:
     """Return the line of a key that does not exist, with the nearest that does."""
     nearest = difflib.get_close_matches(word, list(known), n=1, cutoff=0.6)
-    return f"{name}: unknown key" + (f"; did you mean {nearest[0]}?" if nearest else "")
+    return f"{name}{UNKNOWN_KEY}" + (f"; did you mean {nearest[0]}?" if nearest else "")

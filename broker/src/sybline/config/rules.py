@@ -46,6 +46,7 @@ def _check_ports(settings: Settings, name_of: Names) -> Iterator[Problem]:
     ports = {
         "listen.grpc_port": listen.grpc_port,
         "listen.http_port": listen.http_port,
+        "listen.rest_port": listen.rest_port,
         "listen.peer_port": listen.peer_port,
     }
     for one, other in combinations(ports, 2):

@@ -73,10 +73,13 @@ class ListenSection(Section):
 
     host: values.ListenHost = Field(
         default="0.0.0.0",  # noqa: S104  on loopback, a broker in a container could not be reached
-        description="address of the three listeners; `0.0.0.0` means all addresses, also those of IPv6",
+        description="address of all listeners; `0.0.0.0` means all addresses, also those of IPv6",
     )
     grpc_port: values.Port = Field(default=2221, description="clients")
     http_port: values.Port = Field(default=7878, description="health, metrics and REST")
+    rest_port: values.OptionalPort = Field(
+        default=None, description="only REST; without this key, REST has no port of its own"
+    )
     peer_port: values.Port = Field(default=1111, description="only for the other members")
 
 
@@ -235,7 +238,7 @@ class PasswordsSection(Section):
 
 
 class TlsSection(Section):
-    """Certificates of the three listeners."""
+    """Certificates of all listeners."""
 
     enabled: values.Flag = Field(
         default=False, description="TLS on all three listeners; none of them then answers in plain text"
@@ -280,9 +283,18 @@ class MetricsSection(Section):
 
 
 class RestSection(Section):
-    """The REST API on the HTTP port."""
+    """The REST API."""
 
     enabled: values.Flag = Field(default=True, description="serve `/api/v1`; otherwise only health and metrics")
+    on_http_port: values.Live[values.Flag] = Field(
+        default=True,
+        description="serve it on `listen.http_port`, too; set `false` if that port is open to more callers than "
+        "the API should be",
+    )
+    max_connections: values.RestConnections = Field(
+        default=limits.REST_CONNECTIONS_DEFAULT,
+        description="open connections on each port that serves it; further ones get 503",
+    )
     origins: values.Origins = Field(default="*", description="the pages whose scripts may call it in a browser")
 
 

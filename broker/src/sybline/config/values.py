@@ -163,6 +163,12 @@ def _check_secret(secret: SecretStr) -> SecretStr:
 
 Flag: TypeAlias = Annotated[bool, Allowed("true or false")]
 Port: TypeAlias = Annotated[int, Field(ge=1, le=limits.PORT_MAX), Allowed(f"a port from 1 to {limits.PORT_MAX}")]
+OptionalPort: TypeAlias = Annotated[
+    int | None, Field(ge=1, le=limits.PORT_MAX), Allowed(f"a port from 1 to {limits.PORT_MAX}")
+]
+RestConnections: TypeAlias = Annotated[
+    int, Field(ge=1, le=limits.REST_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.REST_CONNECTIONS_MAX}")
+]
 Origins: TypeAlias = Annotated[
     str, AfterValidator(_check_origins), Allowed("*, or origins such as https://host:port, separated by commas")
 ]

@@ -46,6 +46,7 @@ def build_app(
     *,
     metrics: Metrics,
     health: Health,
+    serves_metrics: bool = True,
     metrics_need_certificate: bool = False,
     more: Sequence[BaseRoute] = (),
     error_handlers: Mapping[Any, ExceptionHandler] = MappingProxyType({}),
@@ -53,7 +54,7 @@ def build_app(
     """Return the application for GET and HEAD of /livez, /readyz and /metrics, and for `more` routes with their errors.
 
     `metrics_need_certificate`: show metrics only over connections with a verified client certificate. Health is for
-    probes, which have none.
+    probes, which have none. `serves_metrics` is False for the REST port, which keeps health for load balancers.
     """
 
     async def livez(request: Request) -> Response:
@@ -75,7 +76,7 @@ def build_app(
         routes=[
             Route("/livez", livez, methods=["GET"]),
             Route("/readyz", readyz, methods=["GET"]),
-            Route("/metrics", metrics_page, methods=["GET"]),
+            *([Route("/metrics", metrics_page, methods=["GET"])] if serves_metrics else []),
             *more,
         ],
         middleware=[Middleware(_Counted, metrics=metrics)],

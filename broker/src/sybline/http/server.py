@@ -1,11 +1,15 @@
-"""The HTTP listener: uvicorn's protocol inside the running loop, on connections that this module accepts.
+"""An HTTP listener: uvicorn's protocol inside the running loop, on connections that this module accepts.
 
-No server for ASGI limits TLS handshakes or closes the oldest connection for a new one. So this module does both and
-calls the steps of uvicorn's `serve`, which are no public API: `pyproject.toml` allows only versions that were tested.
+uvicorn's own listener does not bound open sockets or TLS handshakes, never closes a connection that sends nothing, and
+cannot reload certificates. So this module accepts the connections and calls the steps of uvicorn's `serve`, which are
+no public API: `pyproject.toml` allows only versions that were tested.
+
+A listener has `capacity` slots for clients, and a connection with a slot is never closed in favour of another one.
+Further connections are overflow: they can still get a probe answered, or a 503. Their number is bounded by closing the
+oldest, because a healthy member whose probes get no response is killed.
 """
 
 import asyncio
-import itertools
 import socket
 import ssl
 from collections.abc import Callable, Mapping
@@ -16,7 +20,8 @@ import structlog
 import uvicorn
 from starlette.requests import Request
 from starlette.types import ASGIApp
-from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
+from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.server import ServerState
 
 from sybline import limits
 from sybline.acceptor import Acceptor, listen
@@ -25,8 +30,11 @@ from sybline.supervise import supervise
 
 log = structlog.get_logger(__name__)
 
-_BACKLOG: Final = 128
-_PROVED: Final = "client_certificate"  # in a request's state: whether a valid one was shown
+_BACKLOG: Final = 512
+_FULL_LOG_INTERVAL_S: Final = 60.0
+# Keys in a request's state.
+_PROVED: Final = "client_certificate"
+_TAKE_SLOT: Final = "take_slot"
 
 
 def has_certificate(request: Request) -> bool:
@@ -34,26 +42,89 @@ def has_certificate(request: Request) -> bool:
     return getattr(request.state, _PROVED, False)
 
 
+def take_slot(request: Request) -> bool:
+    """Return whether the connection of a request has a client slot. An overflow connection takes one if it can."""
+    return bool(getattr(request.state, _TAKE_SLOT)())
+
+
 class _Connection(H11Protocol):
-    """A connection that tells its requests whether a client certificate was verified.
+    """A connection from the moment when it is accepted."""
 
-    If there are too many, the oldest is cut off, because a new one may be a probe: a healthy member whose probes get no
-    answer is killed.
-    """
+    opening: "asyncio.Task[None]"  # attaches the socket, and performs the TLS handshake
 
-    _numbers = itertools.count()
+    def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_Slots") -> None:
+        super().__init__(config, state, {_TAKE_SLOT: partial(slots.take, self)})
+        self._slots = slots
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
         super().connection_made(transport)
-        self.number = next(self._numbers)
-        self.is_cut_off = False  # `is_closing` also waits for a client to say goodbye
-        all_there = (each for each in self.connections if isinstance(each, _Connection))
-        there = [each for each in all_there if not each.is_cut_off]
-        if len(there) > limits.HTTP_CONNECTIONS_MAX:
-            oldest = min(there, key=lambda each: each.number)
-            oldest.is_cut_off = True
-            oldest.transport.abort()
         self.app_state[_PROVED] = bool(transport.get_extra_info("peercert"))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.release()
+        super().connection_lost(exc)
+
+    def release(self) -> None:
+        """Stop counting this connection."""
+        self._slots.release(self)
+        self.app_state.pop(_TAKE_SLOT, None)  # a reference cycle, which would keep the buffers in memory
+
+    def abort(self) -> None:
+        """Close the connection at once."""
+        self._slots.release(self)
+        if not self.opening.cancel():
+            self.transport.abort()
+
+    @property
+    def waits_for_client(self) -> bool:
+        """Return whether the client has to send the rest of a request, or to read a response."""
+        if self.transport.is_closing() or self.transport.get_write_buffer_size():
+            return True
+        if self.timeout_keep_alive_task is not None:  # idle between two requests, which has a timeout of its own
+            return False
+        return self.cycle is None or self.cycle.more_body or self.cycle.response_started
+
+
+class _Slots:
+    """The connections of one listener: those with a client slot, and the overflow."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._now_s = asyncio.get_running_loop().time
+        self._taken: set[_Connection] = set()
+        self._overflow: dict[_Connection, float] = {}  # with the time of arrival, the oldest first
+        self._next_log_s = 0.0
+
+    def has_room(self) -> bool:
+        """Return whether to accept a connection now. In a burst, it waits until the overflow has had its responses."""
+        if len(self._taken) < self._capacity or len(self._overflow) < limits.HTTP_CONNECTIONS_MAX:
+            return True
+        return self._now_s() - next(iter(self._overflow.values())) >= limits.HTTP_OVERFLOW_S_MIN
+
+    def add(self, connection: _Connection) -> None:
+        """Count a new connection."""
+        if len(self._taken) < self._capacity:
+            self._taken.add(connection)
+            return
+        if len(self._overflow) >= limits.HTTP_CONNECTIONS_MAX:
+            next(iter(self._overflow)).abort()
+        self._overflow[connection] = self._now_s()
+
+    def take(self, connection: _Connection) -> bool:
+        """Return whether a connection has a slot, after giving it a free one."""
+        if connection in self._overflow:
+            if len(self._taken) < self._capacity:
+                del self._overflow[connection]
+                self._taken.add(connection)
+            elif self._now_s() >= self._next_log_s:
+                self._next_log_s = self._now_s() + _FULL_LOG_INTERVAL_S
+                log.warning("http_connection_limit_reached", limit=self._capacity)
+        return connection in self._taken
+
+    def release(self, connection: _Connection) -> None:
+        """Forget a connection; may be called again."""
+        self._taken.discard(connection)
+        self._overflow.pop(connection, None)
 
 
 class HttpServer:
@@ -65,16 +136,27 @@ class HttpServer:
         host: str,
         port: int,
         *,
+        purpose: str = "HTTP",
+        capacity: int = 0,
         tls: Callable[[], ssl.SSLContext] | None = None,
         die: Die = end_process,
     ) -> None:
-        """`port` 0 lets the system choose a port; the attribute `port` has it after the start.
+        """Prepare the listener.
 
-        `tls` returns the context for the next connection; None: plain text.
+        Args:
+            app: Handles the requests.
+            host: The address to listen on.
+            port: 0 lets the system choose a port; the attribute `port` has it after the start.
+            purpose: Names the listener in errors.
+            capacity: The number of client slots; see `take_slot`.
+            tls: Returns the context for the next connection. None means plain text.
+            die: Called if a background task fails.
         """
         self._die = die
         self._host = host
         self.port = port
+        self._purpose = purpose
+        self._capacity = capacity
         self._tls = tls
         self._config = uvicorn.Config(
             app,
@@ -85,13 +167,12 @@ class HttpServer:
             access_log=False,
             server_header=False,
             proxy_headers=False,
-            backlog=_BACKLOG,
-            timeout_keep_alive=limits.HTTP_KEEP_ALIVE_S,
+            timeout_keep_alive=limits.PROXY_KEEP_ALIVE_S,
             timeout_graceful_shutdown=limits.HTTP_STOP_S,
         )
         self._server = uvicorn.Server(self._config)
         self._acceptor: Acceptor | None = None
-        self._openings: dict[asyncio.Task[None], None] = {}  # the oldest first
+        self._openings: set[asyncio.Task[None]] = set()
         self._housekeeping: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -100,16 +181,24 @@ class HttpServer:
         Raises:
             OSError: the port cannot be used. The text names it.
         """
-        listener = listen(self._host, self.port, purpose="HTTP", backlog=_BACKLOG)
+        listener = listen(self._host, self.port, purpose=self._purpose, backlog=_BACKLOG)
         self.port = listener.getsockname()[1]
         self._config.load()
         self._server.lifespan = self._config.lifespan_class(self._config)
         await self._server.startup([])  # without a socket
-        self._acceptor = Acceptor(listener, accepted=self._accepted, failed=self._accept_failed)
+        slots = _Slots(self._capacity)
+        self._acceptor = Acceptor(
+            listener, accepted=partial(self._accepted, slots), failed=self._accept_failed, has_room=slots.has_room
+        )
         self._housekeeping = [
             supervise(self._server.main_loop(), name="http clock", die=self._die),
             supervise(self._close_stuck(), name="http housekeeping", die=self._die),
         ]
+
+    def stop_listening(self) -> None:
+        """Close the port, so that proxies try another member. Open connections are served until `stop`."""
+        if self._acceptor is not None:
+            self._acceptor.close()
 
     async def stop(self) -> None:
         """Close the listener, let answers under way end within HTTP_STOP_S, and close the connections."""
@@ -137,19 +226,16 @@ class HttpServer:
         await asyncio.gather(*slow, return_exceptions=True)
 
     # --- connections ---
-    def _accepted(self, accepted: socket.socket) -> None:
-        if len(self._openings) >= limits.HTTP_CONNECTIONS_MAX:
-            oldest = next(iter(self._openings))
-            oldest.cancel()
-            del self._openings[oldest]
-        opening = asyncio.create_task(self._open(accepted))
-        self._openings[opening] = None
+    def _accepted(self, slots: _Slots, accepted: socket.socket) -> None:
+        connection = _Connection(self._config, self._server.server_state, slots)
+        connection.opening = opening = asyncio.create_task(self._open(connection, accepted))
+        slots.add(connection)
+        self._openings.add(opening)
         opening.add_done_callback(partial(self._opened_or_not, accepted))
 
-    async def _open(self, accepted: socket.socket) -> None:
-        """Make a connection of an accepted socket. With TLS, this includes the handshake."""
+    async def _open(self, connection: _Connection, accepted: socket.socket) -> None:
+        """Attach an accepted socket to its connection. With TLS, this includes the handshake."""
         tls = self._tls
-        connection = _Connection(self._config, self._server.server_state, {})
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: connection,
@@ -159,6 +245,7 @@ class HttpServer:
             )
         except OSError as error:  # the client has gone, or does not speak TLS
             log.debug("http_connection_failed", error=repr(error))
+            connection.release()
             accepted.close()
         except asyncio.CancelledError:  # uvloop does not tell the connection
             if connection.transport is not None:
@@ -167,7 +254,7 @@ class HttpServer:
             raise
 
     def _opened_or_not(self, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
-        self._openings.pop(opening, None)
+        self._openings.discard(opening)
         if opening.cancelled():  # perhaps before its first step
             accepted.close()
 
@@ -175,29 +262,24 @@ class HttpServer:
         log.warning("http_accept_failed", error=str(error))
 
     async def _close_stuck(self) -> None:
-        """Close connections whose client has neither sent a request nor taken an answer for long.
+        """Close connections whose client has neither finished a request nor taken an answer for long.
 
         uvicorn would wait for ever. A request that the member still works on, such as a fetch that waits for a message,
         has a deadline of its own.
         """
         seen: Mapping[H11Protocol, object] = {}
         while True:
-            await asyncio.sleep(limits.HTTP_KEEP_ALIVE_S)
+            await asyncio.sleep(limits.HTTP_STUCK_S)
             seen = self._close_unchanged(seen)
 
     def _close_unchanged(self, seen: Mapping[H11Protocol, object]) -> Mapping[H11Protocol, object]:
         """Close connections that wait for their client since the last look, which saw `seen`. Return what waits now."""
-        waiting = {
+        waiting: dict[H11Protocol, object] = {
             each: each.cycle
             for each in self._server.server_state.connections
-            if isinstance(each, H11Protocol) and not _is_worked_on(each.cycle)
+            if isinstance(each, _Connection) and each.waits_for_client
         }
         for connection, request in waiting.items():
             if connection in seen and seen[connection] is request:
                 connection.transport.abort()
         return waiting
-
-
-def _is_worked_on(request: RequestResponseCycle | None) -> bool:
-    """Return whether the request has arrived and its answer has not begun."""
-    return request is not None and not request.more_body and not request.response_started

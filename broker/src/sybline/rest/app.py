@@ -1,10 +1,10 @@
-"""The REST API, `/api/v1` on the HTTP port: every call of the gRPC API, and the routes of the original Sybline.
+"""The REST API, `/api/v1`: every call of the gRPC API, and the routes of the original Sybline.
 
 `POST /api/v1/Queues/ListQueues` with the request as JSON calls the method of that name. So each method is defined once,
 with its rights, limits and errors. `original.py` has the routes that programs and the web console of the original know.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -17,16 +17,15 @@ from starlette.routing import BaseRoute, Mount, Route
 from sybline import limits
 from sybline.api.error_texts import CallError, refuse
 from sybline.http.server import has_certificate
+from sybline.rest.admission import Admission, Requests
 from sybline.rest.by_path import describe_path_routes, path_routes
 from sybline.rest.calls import (
     SERVICES,
     Answering,
     ApiMethod,
     HttpCall,
-    Unauthorised,
     find_method,
     read_session,
-    status_of,
 )
 from sybline.rest.json_messages import read_message, show_message
 from sybline.rest.openapi import describe_api
@@ -42,47 +41,80 @@ _OPEN: Final = ("Login", "IsLeaderNode")  # need no session
 _CORS_S: Final = 600  # how long a browser remembers that it may call
 
 
-def rest_routes(
-    answering: Answering,
-    *,
-    origins: Sequence[str],
-    needs_certificate: bool = False,
-    request_bytes_max: int = limits.MESSAGE_BYTES_MAX,
-    more: Callable[[Answering], Iterable[Route]] = lambda _: (),
-    describe_more: Describe = lambda *_: {},
-) -> list[BaseRoute]:
-    """Return the routes.
+class RestApi:
+    """The routes of one member. Each port that serves REST mounts them."""
 
-    `origins`: the pages that browsers let call them; `*` is any. `needs_certificate`: only connections with a verified
-    client certificate may call. gRPC refuses the others in the handshake, but probes use this port, too.
-    `request_bytes_max`: the largest request of gRPC. `more`: returns routes of packages that use this one, and
-    `describe_more` describes them.
-    """
+    def __init__(
+        self,
+        answering: Answering,
+        *,
+        origins: Sequence[str],
+        needs_certificate: bool = False,
+        request_bytes_max: int = limits.MESSAGE_BYTES_MAX,
+        more: Callable[[Answering], Iterable[Route]] = lambda _: (),
+        describe_more: Describe = lambda *_: {},
+    ) -> None:
+        """Build the routes. They respond with 503 until `requests.open()` is called.
 
-    async def answer(path: str, context: HttpCall) -> bytes | CallError:
-        if needs_certificate and not has_certificate(context.request):
-            return refuse("PERMISSION_DENIED", "a client certificate is required", reason="FORBIDDEN")
-        context.request_bytes_max = request_bytes_max
-        return await answering(path, context)
+        Args:
+            answering: Carries out a method of the API.
+            origins: The pages that browsers allow to call the routes; `*` is any.
+            needs_certificate: Only connections with a verified client certificate may call. gRPC rejects the others in
+                the handshake, but probes use the HTTP port, too.
+            request_bytes_max: The largest request of gRPC.
+            more: Returns the routes of packages that use this one.
+            describe_more: Returns their OpenAPI paths.
+        """
 
-    cors = Middleware(
-        CORSMiddleware,
-        allow_origins=list(origins),
-        allow_methods=["GET", "POST", "HEAD", "PUT", "DELETE", "PATCH"],
-        allow_headers=["*"],
-        max_age=_CORS_S,
-    )
+        async def answer(path: str, context: HttpCall) -> bytes | CallError:
+            if needs_certificate and not has_certificate(context.request):
+                return refuse("PERMISSION_DENIED", "a client certificate is required", reason="FORBIDDEN")
+            context.request_bytes_max = request_bytes_max
+            return await answering(path, context)
+
+        self.requests = Requests()
+        self._cors = Middleware(
+            CORSMiddleware,
+            allow_origins=list(origins),
+            allow_methods=["GET", "POST", "HEAD", "PUT", "DELETE", "PATCH"],
+            allow_headers=["*"],
+            max_age=_CORS_S,
+        )
+        self._routes = [
+            *original_routes(answer),
+            *build_routes({"/": _INDEX, "/openapi.json": {"GET": Operation(partial(_show, _describe(describe_more)))}}),
+            *page_routes(),
+            *_generic(answer),
+            *path_routes(answer, PREFIX),
+            *more(answer),
+        ]
+
+    def mount(self, closed_because: Callable[[], str] = lambda: "") -> list[BaseRoute]:
+        """Return the routes for one port. `closed_because` returns why it does not serve REST now, or "" if it does."""
+        admission = Middleware(Admission, requests=self.requests, closed_because=closed_because)
+        index = build_routes({"/": _INDEX, PREFIX: _INDEX})
+        return [Mount(PREFIX, routes=self._routes, middleware=[self._cors, admission]), *index]
+
+
+async def _show(content: Mapping[str, Any], _: Request) -> Response:
+    return JSONResponse(content)
+
+
+_LINKS: Final = {
+    "message": f"This is Sybline. Its REST API is under {PREFIX}.",
+    "try": f"{PREFIX}/try",
+    "openapi": f"{PREFIX}/openapi.json",
+    "login": f"{PREFIX}/login",
+}
+_INDEX: Final = {"GET": Operation(partial(_show, _LINKS))}
+
+
+def _describe(describe_more: Describe) -> dict[str, Any]:
     description = describe_api(SERVICES, PREFIX, without_session=_OPEN)
     for describe in (describe_original, describe_path_routes, describe_more):
         for path, operations in describe(PREFIX, description["components"]["schemas"]).items():
             description["paths"].setdefault(path, {}).update(operations)
-
-    async def openapi(_: Request) -> Response:
-        return JSONResponse(description)
-
-    described = build_routes({"/openapi.json": {"GET": Operation(openapi)}})
-    own = [*described, *page_routes(), *_generic(answer), *path_routes(answer, PREFIX), *more(answer)]
-    return [Mount(PREFIX, routes=[*original_routes(answer), *own], middleware=[cors])]
+    return description
 
 
 def _generic(answering: Answering) -> Iterator[Route]:
@@ -99,24 +131,3 @@ async def _serve(answering: Answering, method: ApiMethod, request: Request, *, n
     call = HttpCall(request, build, read_session(request) if needs_session else ())
     shown = show_message(method.answer.FromString(await call.answer(answering, method.path)))
     return JSONResponse({**shown, **({"token": call.sent["syb-token"]} if call.sent else {})})
-
-
-async def refused(request: Request, error: Exception) -> Response:
-    """Return the answer for an error of the API."""
-    assert isinstance(error, CallError)
-    if error.reason == "UNAUTHENTICATED":
-        return await unauthorised(request, Unauthorised("Unauthorized, no consumer token found"))
-    headers = {} if error.retry_after_s is None else {"retry-after": str(max(1, round(error.retry_after_s)))}
-    return JSONResponse(
-        {"message": error.text, "reason": error.reason, **({"field": error.field} if error.field else {})},
-        status_code=status_of(error),
-        headers=headers,
-    )
-
-
-async def unauthorised(_: Request, error: Exception) -> Response:
-    """Return the answer for a request that shows no session."""
-    return JSONResponse({"message": str(error)}, status_code=401, headers={"www-authenticate": "Basic"})
-
-
-ERROR_HANDLERS: Final = {CallError: refused, Unauthorised: unauthorised}

@@ -11,10 +11,15 @@ from sybline.white_space import trim
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.common import Wanted, metadata
+from sybline_operator.manifests.rest import may_share_http_port, rest_port
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.sessions import with_sessions
 
 CONFIG_KEY: Final = "sybline.yaml"
+# Members find this file by its name, beside the other one. It has the keys that the operator sets by itself and that
+# earlier releases would reject, because `spec.image` may name any release. They never cause a restart.
+OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
+_OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"))
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
 PEER_DIRECTORY: Final = "/etc/sybline/peer"
 ADMIN_DIRECTORY: Final = "/etc/sybline/admin"
@@ -29,8 +34,13 @@ USERNAME: Final = "sybline"
 
 def broker_settings(wanted: Wanted) -> dict[str, Any]:
     """Return the broker's settings: those of the user and those that the operator sets."""
+    spec = wanted.spec
+    chosen = _trimmed(with_sessions(spec.config, spec.sessions))
+    rest = {key: value for key, value in (chosen.get("rest") or {}).items() if value not in (None, "")}
     return {
-        **_trimmed(with_sessions(wanted.spec.config, wanted.spec.sessions)),
+        **chosen,
+        **({} if may_share_http_port(spec) else {"rest": {"on_http_port": False, **rest}}),
+        "listen": {"rest_port": rest_port(spec)},
         "member": {
             "cluster_id": wanted.names.cluster_id,
             "data_dir": "/data/sybline",
@@ -97,10 +107,23 @@ def _part(settings: Mapping[str, Any], *, live: bool) -> Json:
             if not live:
                 part[section] = keys
             continue
-        chosen = {name: value for name, value in keys.items() if _is_live(section, name) == live}
+        chosen = {
+            name: value
+            for name, value in keys.items()
+            if _is_live(section, name) == live and (section, name) not in _OPTIONAL_KEYS
+        }
         if chosen:
             part[section] = chosen
     return part
+
+
+def _optional_file(wanted: Wanted) -> str:
+    settings = broker_settings(wanted)
+    tree: Json = {}
+    for section, name in _OPTIONAL_KEYS:
+        if name in (settings.get(section) or {}):
+            tree.setdefault(section, {})[name] = settings[section][name]
+    return yaml.safe_dump(tree, sort_keys=True)
 
 
 def _is_live(section: str, name: str) -> bool:
@@ -131,12 +154,12 @@ def _is_usable(tree: Json) -> bool:
 
 
 def config_map(wanted: Wanted, file: str) -> Json:
-    """Return the ConfigMap with the broker's configuration file."""
+    """Return the ConfigMap with the broker's configuration files."""
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": metadata(wanted, wanted.names.config_map),
-        "data": {CONFIG_KEY: file},
+        "data": {CONFIG_KEY: file, OPTIONAL_CONFIG_KEY: _optional_file(wanted)},
     }
 
 

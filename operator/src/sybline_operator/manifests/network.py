@@ -6,7 +6,8 @@ from typing import Final
 from sybline.addresses import join_address
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, metadata
-from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, PORTS
+from sybline_operator.manifests.rest import is_on_client_service, rest_port
+from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, PORTS, REST_PORT
 
 POLICY: Final = ("networking.k8s.io/v1", "NetworkPolicy")
 NAMESPACE_LABEL: Final = "kubernetes.io/metadata.name"  # Kubernetes sets it on every namespace
@@ -16,6 +17,16 @@ CLOSED: Final = {"sybline.io/waits-for": "majority"}
 
 def _port(name: str) -> Json:
     return {"name": name, "port": PORTS[name], "targetPort": name, "protocol": "TCP"}
+
+
+def _grpc_port(wanted: Wanted) -> Json:
+    return {**_port("grpc"), "appProtocol": _protocol(wanted, plain="kubernetes.io/h2c")}
+
+
+def _rest_port(wanted: Wanted) -> Json:
+    """Return the REST port. Its target is a number, because pods of an earlier operator do not declare the name."""
+    target, protocol = rest_port(wanted.spec), _protocol(wanted, plain="http")
+    return {"name": "rest", "port": REST_PORT, "targetPort": target, "protocol": "TCP", "appProtocol": protocol}
 
 
 def peer_service(wanted: Wanted) -> Json:
@@ -28,7 +39,13 @@ def peer_service(wanted: Wanted) -> Json:
             "clusterIP": "None",
             "publishNotReadyAddresses": True,
             "selector": wanted.names.selector,
-            "ports": [_port("peer"), _port("grpc"), _port("http")],
+            "ports": [
+                _port("peer"),
+                # Without appProtocol, a mesh takes the name for the protocol, and so expects plain text.
+                _grpc_port(wanted),
+                {**_port("http"), "appProtocol": _protocol(wanted, plain="http")},
+                _rest_port(wanted),
+            ],
         },
     }
 
@@ -48,7 +65,7 @@ def client_service(wanted: Wanted, *, is_open: bool = True) -> Json:
             "selector": wanted.names.selector if is_open else {**wanted.names.selector, **CLOSED},
             **({"externalTrafficPolicy": policy} if (policy := service.external_traffic_policy) else {}),
             **({"loadBalancerSourceRanges": [_range(each) for each in ranges]} if ranges else {}),
-            "ports": [{**_port("grpc"), "appProtocol": _protocol(wanted)}],
+            "ports": [_grpc_port(wanted), *([_rest_port(wanted)] if is_on_client_service(wanted.spec) else [])],
         },
     }
 
@@ -63,17 +80,18 @@ def outside_address(service: Json) -> str | None:
     for ingress in service.get("status", {}).get("loadBalancer", {}).get("ingress", ()):
         return join_address(ingress.get("hostname") or ingress["ip"], CLIENT_PORT)
     spec = service["spec"]
-    port = spec["ports"][0].get("nodePort") if spec.get("type") == "NodePort" else None
+    node_ports = {each.get("port"): each.get("nodePort") for each in spec.get("ports", ())}
+    port = node_ports.get(CLIENT_PORT) if spec.get("type") == "NodePort" else None
     # With the policy Local, a node without a member does not answer.
     node = "node of a member" if spec.get("externalTrafficPolicy") == "Local" else "any node"
     return f"<{node}>:{port}" if port else None
 
 
-def _protocol(wanted: Wanted) -> str:
-    """Return the protocol of the clients' port, for gateways and meshes."""
+def _protocol(wanted: Wanted, *, plain: str) -> str:
+    """Return the protocol of a port, for gateways and meshes. `plain`: the one without TLS."""
     # With "https", Azure's load balancers request a page as a health check. gRPC has no page, so they would refuse
     # every client.
-    return "tls" if wanted.spec.tls.enabled else "kubernetes.io/h2c"
+    return "tls" if wanted.spec.tls.enabled else plain
 
 
 def network_policy(wanted: Wanted) -> Json:
@@ -92,7 +110,7 @@ def network_policy(wanted: Wanted) -> Json:
                 {"from": [members], "ports": [_tcp(PEER_PORT)]},
                 {"from": [members, *_operator(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
                 *([{"from": [_console(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.console.enabled else []),
-                *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), *beside]),
+                *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *beside]),
                 *_rules_for(allowed.metrics, [_tcp(HTTP_PORT), *beside]),
             ],
         },

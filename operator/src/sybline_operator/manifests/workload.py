@@ -23,6 +23,7 @@ from sybline_operator.manifests.configuration import (
     restart_settings,
 )
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of
+from sybline_operator.manifests.rest import rest_port
 from sybline_operator.names import (
     DEFINITIONS_ANNOTATION,
     HTTP_PORT,
@@ -127,6 +128,7 @@ def pod_template(wanted: Wanted) -> Json:
     del body["metadata"]["labels"][INSTANCE_LABEL]
     broker = body["spec"]["containers"][0]
     broker.setdefault("resources", DEFAULT_RESOURCES)
+    broker["ports"].append({"name": "rest", "containerPort": rest_port(wanted.spec), "protocol": "TCP"})
     broker["startupProbe"] = _startup_probe(wanted)
     movable = [extra.annotations.get(MOVABLE_ANNOTATION, ""), TMP]
     body["metadata"]["annotations"][MOVABLE_ANNOTATION] = ",".join(name for name in movable if name)

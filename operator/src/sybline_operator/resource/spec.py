@@ -87,6 +87,7 @@ class Service(Part):
     ip_family_policy: Literal["", "SingleStack", "PreferDualStack", "RequireDualStack"] = ""
     external_traffic_policy: Literal["", "Cluster", "Local"] = ""  # "": the default of Kubernetes, Cluster
     load_balancer_source_ranges: list[str] = []  # none: all addresses
+    rest: bool | None = None  # None: only with the type ClusterIP
     annotations: dict[str, str] = {}
 
 

@@ -1,0 +1,76 @@
+"""Decides whether a REST request is served on its port at this moment, and lets requests finish before a shutdown."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from starlette.requests import Request
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from sybline.api.error_texts import CallError, Word, refuse
+from sybline.http.server import take_slot
+from sybline.rest.errors import error_response
+
+_RETRY_S: Final = 1.0
+
+
+class Requests:
+    """The REST requests in flight on all ports of a member."""
+
+    def __init__(self) -> None:
+        self.unavailable_because = "starting"  # "" while requests are served
+        self._count = 0
+        self._none_left = asyncio.Event()
+        self._none_left.set()
+
+    def open(self) -> None:
+        """Serve requests from now on."""
+        self.unavailable_because = ""
+
+    async def drain(self, timeout_s: float) -> None:
+        """Reject new requests, and wait up to `timeout_s` seconds for those in flight."""
+        self.unavailable_because = "shutting down"
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._none_left.wait(), timeout_s)
+
+    def __enter__(self) -> None:
+        self._count += 1
+        self._none_left.clear()
+
+    def __exit__(self, *_: object) -> None:
+        self._count -= 1
+        if not self._count:
+            self._none_left.set()
+
+
+class Admission:
+    """ASGI middleware in front of the REST routes of one port."""
+
+    def __init__(self, app: ASGIApp, *, requests: Requests, closed_because: Callable[[], str]) -> None:
+        """`closed_because` returns why this port does not serve REST, or "" if it does."""
+        self._app = app
+        self._requests = requests
+        self._closed_because = closed_because
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        error = self._find_obstacle(Request(scope))
+        if error is None:
+            with self._requests:
+                await self._app(scope, receive, send)
+        else:
+            response = error_response(error)
+            response.headers["connection"] = "close"  # so that a retry can reach another member
+            await response(scope, receive, send)
+
+    def _find_obstacle(self, request: Request) -> CallError | None:
+        if reason := self._closed_because():
+            return refuse("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
+        if reason := self._requests.unavailable_because:
+            return refuse(
+                "UNAVAILABLE", "this member is {}", Word(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
+            )
+        if not take_slot(request):
+            text = "this member has reached its limit of REST connections (rest.max_connections)"
+            return refuse("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
+        return None

@@ -1,0 +1,29 @@
+"""Decides on which ports members serve REST. Pure."""
+
+from itertools import count
+
+from sybline_operator.names import REST_PORT
+from sybline_operator.resource.spec import ClusterSpec
+
+
+def rest_port(spec: ClusterSpec) -> int:
+    """Return the members' REST port. A side container may have had REST_PORT before members did, and keeps it."""
+    taken = {port["containerPort"] for each in spec.pod_template.containers for port in each.get("ports", ())}
+    return next(port for port in count(REST_PORT) if port not in taken)
+
+
+def may_share_http_port(spec: ClusterSpec) -> bool:
+    """Return whether every peer that reaches the metrics port is also allowed as a client.
+
+    Otherwise REST must not be served there, because a NetworkPolicy filters ports, not paths.
+    """
+    policy = spec.network_policy
+    if not policy.enabled or policy.clients is None:
+        return True
+    return policy.metrics is not None and all(peer in policy.clients for peer in policy.metrics)
+
+
+def is_on_client_service(spec: ClusterSpec) -> bool:
+    """Return whether the client Service has the REST port. It is exposed outside Kubernetes only on request."""
+    service = spec.service
+    return service.type == "ClusterIP" if service.rest is None else service.rest

@@ -1,0 +1,89 @@
+"""REST is reached by those whom `networkPolicy.clients` allows, and members of older releases are not disturbed."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from sybline.config.loading import check_tree, optional_file
+from sybline_operator.manifests import network, workload
+from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file
+from sybline_operator.names import CLIENT_PORT, HTTP_PORT, REST_PORT
+from tests.operator.desired import wanted
+
+SHOP = {"podSelector": {"matchLabels": {"app": "shop"}}}
+PROMETHEUS = {"podSelector": {"matchLabels": {"app": "prometheus"}}}
+
+
+def optional_settings(desired: Wanted) -> Any:
+    text = config_map(desired, "")["data"][str(optional_file(Path(CONFIG_KEY)))]
+    return check_tree({"development": True, **yaml.safe_load(text)}, under="optional")
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_on_http_port"),
+    [
+        ({}, True),
+        ({"metrics": [PROMETHEUS]}, True),
+        ({"clients": [SHOP], "enabled": False}, True),
+        ({"clients": [SHOP], "metrics": []}, True),
+        ({"clients": [SHOP, PROMETHEUS], "metrics": [PROMETHEUS]}, True),
+        ({"clients": [SHOP]}, False),
+        ({"clients": []}, False),
+        ({"clients": [SHOP], "metrics": [SHOP, PROMETHEUS]}, False),
+    ],
+)
+def test_rest_stays_on_the_metrics_port_only_if_all_who_reach_it_are_clients(
+    policy: dict[str, Any], is_on_http_port: bool
+) -> None:
+    settings = optional_settings(wanted(networkPolicy=policy))
+    assert (settings.listen.rest_port, settings.rest.on_http_port) == (REST_PORT, is_on_http_port)
+
+
+def test_the_spec_can_keep_rest_on_the_metrics_port() -> None:
+    desired = wanted(networkPolicy={"clients": [SHOP]}, config={"rest": {"on_http_port": True}})
+    assert optional_settings(desired).rest.on_http_port
+
+
+def test_only_clients_reach_the_rest_port() -> None:
+    rules = network.network_policy(wanted(networkPolicy={"clients": [SHOP]}))["spec"]["ingress"]
+    assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": REST_PORT} in rule["ports"]] == [[SHOP]]
+
+
+def test_the_policy_restarts_no_member_and_adds_no_key_that_an_older_release_rejects() -> None:
+    closed = wanted(networkPolicy={"clients": [SHOP]})
+    assert workload.pod_template(closed) == workload.pod_template(wanted())
+    assert not {"listen", "rest"} & yaml.safe_load(settings_file(closed, starting_with=None, present="")).keys()
+
+
+@pytest.mark.parametrize(
+    ("service", "ports"),
+    [
+        ({}, [CLIENT_PORT, REST_PORT]),
+        ({"rest": False}, [CLIENT_PORT]),
+        ({"type": "LoadBalancer"}, [CLIENT_PORT]),
+        ({"type": "NodePort", "rest": True}, [CLIENT_PORT, REST_PORT]),
+    ],
+)
+def test_rest_is_exposed_outside_kubernetes_only_on_request(service: dict[str, Any], ports: list[int]) -> None:
+    assert [port["port"] for port in network.client_service(wanted(service=service))["spec"]["ports"]] == ports
+
+
+def test_a_side_container_keeps_the_port_that_it_had_first() -> None:
+    side = {"name": "side", "image": "side:1", "ports": [{"containerPort": REST_PORT}]}
+    desired = wanted(podTemplate={"containers": [side]})
+    _, rest = network.client_service(desired)["spec"]["ports"]
+    assert (rest["port"], rest["targetPort"]) == (REST_PORT, REST_PORT + 1)
+    assert optional_settings(desired).listen.rest_port == REST_PORT + 1
+
+
+@pytest.mark.parametrize(("tls", "http"), [({}, "tls"), ({"mode": "Disabled"}, "http")])
+def test_both_services_name_the_same_protocols(tls: dict[str, Any], http: str) -> None:
+    peers, clients = (
+        {port["port"]: port.get("appProtocol") for port in build(wanted(tls=tls))["spec"]["ports"]}
+        for build in (network.peer_service, network.client_service)
+    )
+    assert clients.items() <= peers.items()
+    assert (peers[HTTP_PORT], peers[REST_PORT]) == (http, http)
