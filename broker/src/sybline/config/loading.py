@@ -6,7 +6,6 @@ and the files of secrets.
 
 import hashlib
 import math
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -58,7 +57,7 @@ def optional_file(file: Path) -> Path:
     return Path(f"{file}.optional")
 
 
-class Contents(NamedTuple):
+class ConfigContents(NamedTuple):
     """The contents of the configuration file and of its optional file."""
 
     main: bytes = b""
@@ -73,7 +72,7 @@ class Source:
     environment: Mapping[str, str] = field(repr=False)  # may have secrets
     overrides: Mapping[str, str]
 
-    def read(self) -> Contents:
+    def read(self) -> ConfigContents:
         """Return the present contents of the files.
 
         Raises:
@@ -82,10 +81,9 @@ class Source:
         if self.file is None:
             raise ConfigError(("no file was given",))
         optional = optional_file(self.file)
-        has_optional = os.path.exists(optional)  # noqa: PTH110 - Path.exists raises for some paths
-        return Contents(read_content(self.file), read_content(optional) if has_optional else b"")
+        return ConfigContents(read_content(self.file), read_content(optional) if optional.exists() else b"")
 
-    def load(self, content: Contents) -> "Loaded":
+    def load(self, content: ConfigContents) -> "Loaded":
         """Return the settings that follow from these contents of the files.
 
         Raises:
@@ -106,7 +104,7 @@ class Loaded:
     warnings: tuple[str, ...]
     names: Mapping[str, str]  # how each key was written that is not a default
     source: Source
-    content: Contents = field(repr=False)
+    content: ConfigContents = field(repr=False)
     # For each secret with white space around it, the values that release 0.1.0 may have read: first from this source,
     # then from the other kind, a variable or a file. Hashes were made of them, and members of that release show them.
     earlier_secrets: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
@@ -129,11 +127,11 @@ def load_settings(
     path = trim_path(written) if trim(written) else None
     source = Source(path, environment, overrides or {})
     if path is None:
-        return source.load(Contents())
+        return source.load(ConfigContents())
     try:
         content = source.read()
     except ConfigError as error:
-        return _load(source, Contents(), _unread(error))
+        return _load(source, ConfigContents(), _unread(error))
     return source.load(content)
 
 
@@ -153,7 +151,7 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     return settings
 
 
-def _read_files(file: Path, content: Contents) -> Reading:
+def _read_files(file: Path, content: ConfigContents) -> Reading:
     """Return the keys of the configuration file, and those of the optional file that it does not set."""
     reading, optional = read_yaml(file, content.main), read_yaml(optional_file(file), content.optional)
     reading.warnings += [f"{each} (ignored)" for each in optional.problems if UNKNOWN_KEY in each]
@@ -167,7 +165,7 @@ def _unread(error: ConfigError) -> Reading:
     return Reading(problems=list(error.problems), is_unread=True)
 
 
-def _load(source: Source, content: Contents, file: Reading) -> Loaded:
+def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     own = read_environment(source.environment, also_known=NAMES)
     defaults = read_defaults(source.environment)
     overrides = read_overrides(source.overrides)

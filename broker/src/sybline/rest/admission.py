@@ -15,7 +15,7 @@ from sybline.rest.errors import error_response
 _RETRY_S: Final = 1.0
 
 
-class Requests:
+class RequestsInFlight:
     """The REST requests in flight on all ports of a member."""
 
     def __init__(self) -> None:
@@ -44,10 +44,10 @@ class Requests:
             self._none_left.set()
 
 
-class Admission:
+class RestAdmission:
     """ASGI middleware in front of the REST routes of one port."""
 
-    def __init__(self, app: ASGIApp, *, requests: Requests, closed_because: Callable[[], str]) -> None:
+    def __init__(self, app: ASGIApp, *, requests: RequestsInFlight, closed_because: Callable[[], str]) -> None:
         """`closed_because` returns why this port does not serve REST, or "" if it does."""
         self._app = app
         self._requests = requests

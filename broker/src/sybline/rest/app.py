@@ -17,7 +17,7 @@ from starlette.routing import BaseRoute, Mount, Route
 from sybline import limits
 from sybline.api.error_texts import CallError, refuse
 from sybline.http.server import has_certificate
-from sybline.rest.admission import Admission, Requests
+from sybline.rest.admission import RestAdmission, RequestsInFlight
 from sybline.rest.by_path import describe_path_routes, path_routes
 from sybline.rest.calls import (
     SERVICES,
@@ -72,7 +72,7 @@ class RestApi:
             context.request_bytes_max = request_bytes_max
             return await answering(path, context)
 
-        self.requests = Requests()
+        self.requests = RequestsInFlight()
         self._cors = Middleware(
             CORSMiddleware,
             allow_origins=list(origins),
@@ -91,7 +91,7 @@ class RestApi:
 
     def mount(self, closed_because: Callable[[], str] = lambda: "") -> list[BaseRoute]:
         """Return the routes for one port. `closed_because` returns why it does not serve REST now, or "" if it does."""
-        admission = Middleware(Admission, requests=self.requests, closed_because=closed_because)
+        admission = Middleware(RestAdmission, requests=self.requests, closed_because=closed_because)
         index = build_routes({"/": _INDEX, PREFIX: _INDEX})
         return [Mount(PREFIX, routes=self._routes, middleware=[self._cors, admission]), *index]
 
