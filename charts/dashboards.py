@@ -149,6 +149,18 @@ QUEUE: Final = (
         unit="s",
     ),
     Panel(
+        title="Age of the oldest unacked message",
+        answers="Time since its delivery. A straight line upwards means that a consumer hangs.",
+        queries={"age": f"max(sybline_queue_oldest_unacked_age_seconds{{{_QUEUE}}})"},
+        unit="s",
+    ),
+    Panel(
+        title="Share of the limits in use",
+        answers="At 100 %, the queue is full and rejects publishes.",
+        queries={"{{limit}}": f"max by (limit) (sybline_queue_fill_ratio{{{_QUEUE}}})"},
+        unit="percentunit",
+    ),
+    Panel(
         title="Left without a settle",
         answers="Totals since the queue was created, by reason: moved to the dead-letter queue, or removed.",
         queries={
@@ -161,7 +173,6 @@ QUEUE: Final = (
         title="Refused publishes",
         answers="Messages refused since the queue was created, by reason, such as a full queue.",
         queries={"{{reason}}": f"max by (reason) (sybline_publish_refused_total{{{_QUEUE}}})"},
-        if_empty="none was refused",
     ),
     Panel(
         title="Size",

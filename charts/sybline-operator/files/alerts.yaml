@@ -85,6 +85,35 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} is short of {{ $labels.resource }}"
           runbook_url: docs/operations/storage.md#a-full-disk
+      # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
+      - alert: SyblineQueueFull
+        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
+          runbook_url: docs/operations/queues.md#a-queue-is-full
+      - alert: SyblineQueueAlmostFull
+        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
+          runbook_url: docs/operations/queues.md#a-queue-is-full
+      - alert: SyblineQueueRejectsPublishes
+        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
+          runbook_url: docs/operations/queues.md#a-queue-rejects-publishes
+      # It fires after 4 minutes, before the default lease of a polling consumer expires and resets the age.
+      - alert: SyblineMessageUnacked
+        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may hang"
+          runbook_url: docs/operations/queues.md#a-message-stays-unacked
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m

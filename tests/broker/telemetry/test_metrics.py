@@ -365,7 +365,7 @@ def test_queues_beyond_the_cap_are_added_up(metrics: Metrics, monkeypatch: pytes
         )
     )
     values = page(metrics)
-    bytes_series = {name: value for name, value in values.items() if "queue_bytes" in name}
+    bytes_series = {name: value for name, value in values.items() if "sybline_queue_bytes" in name}
     assert bytes_series == {
         'sybline_queue_bytes{queue="a"}': 7,
         'sybline_queue_bytes{queue="b"}': 7,
@@ -420,3 +420,21 @@ def test_queues_are_shown_once_the_member_has_caught_up(metrics: Metrics) -> Non
     assert not names & {"sybline_messages_published_total", "sybline_messages_deleted_total", "sybline_queue_bytes"}
     metrics.watch(Member(Machine(shop, deleted=3)))
     assert page(metrics)['sybline_messages_published_total{queue="q"}'] == 5
+
+
+def test_the_alerts_on_queues_have_their_series_also_beyond_the_cap(
+    metrics: Metrics, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)
+    own = queue("q", ready=4, leased=2, bytes=30, max_bytes=100, oldest_unacked_ms=NOW_MS - 70_000)
+    full = queue("full", delayed=10, number=1, oldest_unacked_ms=NOW_MS - 9_000)
+    metrics.watch(Member(Machine(own, full, queue("empty", size=1_000, number=2))))
+    values = page(metrics)
+    assert {name.partition("{")[2]: value for name, value in values.items() if "fill_ratio" in name} == {
+        'queue="q",limit="messages"}': 0.6,
+        'queue="q",limit="bytes"}': 0.3,
+        'queue="_other",limit="messages"}': 1,
+    }
+    assert values['sybline_queue_oldest_unacked_age_seconds{queue="q"}'] == 70
+    assert values['sybline_queue_oldest_unacked_age_seconds{queue="_other"}'] == 9
+    assert values['sybline_publish_refused_total{queue="q",reason="queue_full"}'] == 0, "or increase() misses a burst"

@@ -353,6 +353,41 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: SyblineQueueFull
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
+        summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes
+          to its routing keys are rejected
+      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 1
+      for: 1m
+      labels:
+        severity: critical
+    - alert: SyblineQueueAlmostFull
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
+        summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a
+          limit or above
+      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 0.9
+      for: 5m
+      labels:
+        severity: warning
+    - alert: SyblineQueueRejectsPublishes
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes
+        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes:
+          {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total[5m])) > 0
+      labels:
+        severity: warning
+    - alert: SyblineMessageUnacked
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
+        summary: 'Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay
+          unacked: a consumer may hang'
+      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
+      for: 3m
+      labels:
+        severity: warning
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/administration.md#dead-letters

@@ -11,6 +11,8 @@ from typing import Any, Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.queue_fill import fill_ratios
+from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
@@ -24,6 +26,18 @@ _AGE: Final = Family(
     "gauge",
     "Age of the oldest message in the queue, in any state, to the second; 0: empty.",
 )
+_UNACKED_AGE: Final = Family(
+    "sybline_queue_oldest_unacked_age_seconds",
+    "gauge",
+    "Time since the delivery of the message that has been leased longest; renewals do not reset it. 0: none is leased.",
+)
+_FILL: Final = Family(
+    "sybline_queue_fill_ratio",
+    "gauge",
+    "Messages or bytes in the queue divided by its limit; 1: full. For `_other`, the highest of these queues.",
+)
+# `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
+_NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
     (Family("sybline_queue_bytes", "gauge", "Bytes of all bodies in the queue."), lambda q: q.bytes),
     (Family("sybline_queue_consumers", "gauge", "Sessions that fetched here lately."), lambda q: q.consumers),
@@ -62,7 +76,7 @@ _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
     ),
     (
         Family("sybline_publish_refused_total", "counter", "Messages of refused publishes."),
-        lambda counters: counters.refused,
+        lambda counters: _NO_REJECTIONS | counters.refused,
     ),
 )
 
@@ -77,14 +91,18 @@ class QueueTable:
         """Return the part as of now. `queues` come in the order of their creation; `now_ms` is log time."""
         shown, others = _capped(queues)
         counters = self._others.count(others)
+        fills = [sample for queue in shown for sample in _fill_samples(queue.name, [queue])]
         if others:
             shown.append(_sum(others, counters))
+            fills += _fill_samples(OTHER, others)
         rows = [(label_text(queue=queue.name), queue) for queue in shown]
         parts = [write_family(_MESSAGES, _state_samples(rows))]
         for family, value_of in _PLAIN:
             parts.append(write_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
-        ages = [(labels, _age_s(queue, now_ms)) for labels, queue in rows]
+        ages = [(labels, _age_s(queue.oldest_ms, now_ms)) for labels, queue in rows]
         parts.append(write_family(_AGE, ages))
+        unacked_ages = [(labels, _age_s(queue.oldest_unacked_ms, now_ms)) for labels, queue in rows]
+        parts += [write_family(_UNACKED_AGE, unacked_ages), write_family(_FILL, fills)]
         for family, reasons_of in _BY_REASON:
             parts.append(write_family(family, _reason_samples(rows, reasons_of)))
         return "".join(parts)
@@ -107,8 +125,19 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
             yield f"{labels},{label_text(reason=reason)}", count
 
 
-def _age_s(queue: QueueStats, now_ms: int) -> float:
-    return 0.0 if queue.oldest_ms is None else max(0, now_ms - queue.oldest_ms) / 1000
+def _age_s(at_ms: int | None, now_ms: int) -> float:
+    return 0.0 if at_ms is None else max(0, now_ms - at_ms) / 1000
+
+
+def _fill_samples(name: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
+    """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
+    highest: dict[str, float] = {}
+    for queue in queues:
+        messages = queue.ready + queue.leased + queue.delayed + queue.parked
+        for limit, ratio in fill_ratios(messages, queue.size, queue.bytes, queue.max_bytes).items():
+            highest[limit] = max(ratio, highest.get(limit, 0.0))
+    for limit, ratio in highest.items():
+        yield label_text(queue=name, limit=limit), ratio
 
 
 # --- the cap ---
@@ -124,6 +153,7 @@ def _capped(queues: Iterable[QueueStats]) -> tuple[list[QueueStats], list[QueueS
 
 def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
     oldest = [queue.oldest_ms for queue in queues if queue.oldest_ms is not None]
+    unacked = [queue.oldest_unacked_ms for queue in queues if queue.oldest_unacked_ms is not None]
     return QueueStats(
         name=OTHER,
         size=0,
@@ -140,6 +170,7 @@ def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
         consumers=sum(queue.consumers for queue in queues),
         oldest_ms=min(oldest, default=None),
         counters=counters,
+        oldest_unacked_ms=min(unacked, default=None),
     )
 
 
