@@ -7,7 +7,7 @@ import pytest
 from sybline_operator.cluster.console import keep_console
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.console import deployment
+from sybline_operator.manifests.console import deployment, ingress
 from sybline_operator.manifests.network import network_policy
 from sybline_operator.planning.reasons import REFUSALS
 from sybline_operator.resource.parsing import SpecError
@@ -74,3 +74,13 @@ def test_a_refusal_is_a_condition_and_an_operator_without_the_right_is_quiet_unt
 def test_members_that_want_certificates_need_one_for_the_console() -> None:
     with pytest.raises(SpecError, match=r"spec\.console\.secretName"):
         wanted(console={"enabled": True}, tls={"clientAuth": "Required"})
+
+
+@pytest.mark.parametrize(
+    ("more", "path", "is_https"),
+    [({}, "/", False), ({"tlsSecretName": "tls"}, "/", True), ({"https": True, "path": "/a/b/"}, "/a/b", True)],
+)
+def test_the_ingress_has_the_path_and_the_console_knows_of_https(more: Json, path: str, is_https: bool) -> None:
+    there = wanted(console={"enabled": True, "ingress": {"host": "console.test", **more}})
+    assert ingress(there)["spec"]["rules"][0]["http"]["paths"][0]["path"] == path
+    assert ("--https" in deployment(there)["spec"]["template"]["spec"]["containers"][0]["args"]) is is_https

@@ -58,7 +58,7 @@ def _container(wanted: Wanted) -> Json:
             f"--listen=0.0.0.0:{PORT}",
             f"--server={wanted.names.client_host}:{CLIENT_PORT}",
             *certificates,
-            *(["--https"] if spec.console.ingress.tls_secret_name else []),
+            *(["--https"] if spec.console.ingress.https or spec.console.ingress.tls_secret_name else []),
         ],
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],
         "resources": spec.console.resources or _DEFAULT_RESOURCES,
@@ -98,7 +98,7 @@ def ingress(wanted: Wanted) -> Json:
     """Return the Ingress of the spec's host."""
     asked, name = wanted.spec.console.ingress, wanted.names.console
     backend = {"service": {"name": name, "port": {"name": "http"}}}
-    secret = asked.tls_secret_name
+    secret, path = asked.tls_secret_name, asked.path.rstrip("/") or "/"
     return {
         "apiVersion": INGRESS[0],
         "kind": INGRESS[1],
@@ -107,7 +107,7 @@ def ingress(wanted: Wanted) -> Json:
             **({"ingressClassName": asked.class_name} if asked.class_name else {}),
             **({"tls": [{"hosts": [asked.host], "secretName": secret}]} if secret else {}),
             "rules": [
-                {"host": asked.host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
+                {"host": asked.host, "http": {"paths": [{"path": path, "pathType": "Prefix", "backend": backend}]}}
             ],
         },
     }

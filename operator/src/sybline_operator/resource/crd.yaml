@@ -620,6 +620,8 @@ spec:
                       default: {}
                       properties:
                         host: {type: string, description: "Host name, such as console.example.com. If absent, there is no Ingress.", minLength: 1, maxLength: 253}
+                        path: {type: string, description: "Path that the console is served under, such as /sybline. The controller need not strip it. If absent, /.", pattern: "^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?$", minLength: 1, maxLength: 253}
+                        https: {type: boolean, description: "Accept logins by HTTPS only. Set it if the certificate comes from an annotation or a load balancer; tlsSecretName implies it."}
                         className: {type: string, description: "The class of the Ingress. If absent, the default one.", minLength: 1, maxLength: 253}
                         tlsSecretName: {type: string, description: A Secret with the certificate for the host. The console then takes logins by HTTPS only., minLength: 1, maxLength: 253}
                         annotations:

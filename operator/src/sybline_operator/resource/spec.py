@@ -173,6 +173,8 @@ class ConsoleIngress(Part):
     """How browsers reach the console from outside."""
 
     host: str = ""  # "": by `kubectl port-forward` only
+    path: str = "/"
+    https: bool = False  # TLS ends in front of the console, although there is no Secret
     class_name: str = ""
     tls_secret_name: str = ""  # "": plain HTTP, or a proxy in front speaks HTTPS
     annotations: dict[str, str] = {}
