@@ -1,6 +1,7 @@
 """What a person can do with the web console, and what each user is offered; in Chromium, with a member in memory."""
 
 import asyncio
+import random
 import re
 import shlex
 from collections.abc import AsyncIterator
@@ -11,11 +12,12 @@ from playwright.async_api import Page, Route, expect
 import sybline
 from sybline.cli.main import build_parser
 from sybline.state_machine.commands import DeclareQueue
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import CLUSTER_ID, Api, serving_api
 from tests.support.browsers import chromium, open_page, watch_for_faults
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_scene import log_in, serve_console
+from tests.support.refusals import refused
 
 pytestmark = pytest.mark.integration
 
@@ -150,7 +152,7 @@ async def test_a_message_is_shown_as_soon_as_it_is_published_and_until_it_is_pur
     await page.get_by_role("button", name="Publish").click()
     await fill(page, "Publish", "Stored on a majority of members.", body="x" + "ä" * 100_000)
     await page.get_by_role("button", name="xää").click()
-    await expect(page.locator("tr.full")).to_contain_text("the first part of 200,001 bytes")  # cut inside a letter
+    await expect(page.locator("tr.full")).to_contain_text("the first 20,000 of 200,001 bytes")  # cut inside a letter
     await expect(page.locator("tr.full pre")).to_have_text(re.compile("^xä+$"))
     await page.get_by_role("button", name="Purge").click()
     await page.get_by_label("Type jobs-k").fill("jobs-k")
@@ -263,3 +265,55 @@ async def test_a_page_renews_the_session_of_its_user_and_asks_for_no_news_of_pag
         await page.clock.run_for("05:00")
     assert (await renewed.value).ok
     assert [url for url in asked if url.endswith("queues")] == []
+
+
+async def test_a_full_queue_and_a_hanging_consumer_are_on_the_overview_and_on_their_pages(
+    page: Page, api: Api, client: Client
+) -> None:
+    await client.create_queue("webhooks", size=2)
+    await client.create_queue("invoices")
+    await client.publish_batch([("webhooks", b"x"), ("webhooks", b"x"), ("invoices", b"x")])
+    await client.fetch("invoices", 20)
+    api.log.advance(120)
+    with refused("RESOURCE_EXHAUSTED"):
+        await client.publish("webhooks", b"x")
+    await log_in(page)
+    await expect(page.locator(".todo li")).to_contain_text(
+        ["It holds 2 of 2 messages. It rejected", "unacked for 2 min"]
+    )
+    await page.get_by_role("link", name="invoices").click()
+    await expect(page.get_by_label("Needs attention")).to_contain_text("its consumer may hang")
+    cells = [ADMIN, re.compile(r"127\.0\.0\.1:\d+"), "m1", "polling", "20", "1", "2 min"]
+    await expect(page.locator(".consumers td")).to_have_text(cells)
+    await expect(page.locator("#nav")).to_contain_text(CLUSTER_ID)
+
+
+async def test_a_large_body_is_shown_and_downloaded_in_full(page: Page, client: Client) -> None:
+    await client.create_queue("orders")
+    large = random.Random(1).randbytes(2_500_000)  # more than one response holds
+    await client.publish_batch([("orders", b"a" * 30_000 + b"end"), ("orders", large)])
+    await log_in(page)
+    await page.goto("/queues?name=orders")
+    await page.get_by_role("button", name="aaaa" * 5).click()
+    await page.get_by_role("button", name="Show all").click()
+    await expect(page.locator("pre")).to_contain_text("aend")
+    await page.get_by_role("button", name="base64:").click()
+    async with page.expect_download() as download:
+        await page.get_by_role("button", name="Download").last.click()
+    assert (await (await download.value).path()).read_bytes() == large
+
+
+async def test_bidirectional_controls_in_a_name_are_visible(page: Page, client: Client) -> None:
+    await client.create_queue("a\u202eb")
+    await log_in(page)
+    await page.get_by_role("link", name="Queues").click()
+    await page.get_by_role("link", name="a\\u202eb").click()
+    await expect(page).to_have_title(f"a\\u202eb · {CLUSTER_ID} · Sybline")
+    await page.get_by_role("button", name="Delete").click()
+    await expect(page.locator("dialog .command code")).to_have_text("sybline queues delete $'a\\u202eb'")
+    assert "\u202e" not in await page.locator("body").inner_text()
+    await page.get_by_role("dialog").get_by_role("textbox").fill("a\\u202eb")
+    await fill(page, "Delete the queue", "a\\u202eb is deleted.")
+    await page.get_by_role("link", name="Users").click()
+    await page.get_by_role("button", name="New user").click()
+    await expect(page.locator("[type=password]")).to_have_attribute("autocomplete", "new-password")

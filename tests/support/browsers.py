@@ -16,10 +16,10 @@ _FLAGS = (
 
 
 @contextlib.asynccontextmanager
-async def chromium() -> AsyncIterator[Browser]:
-    """Run Chromium for the time of a block."""
+async def chromium(*flags: str) -> AsyncIterator[Browser]:
+    """Run Chromium for the time of a block, with further command-line flags."""
     async with async_playwright() as playwright:
-        opened = await playwright.chromium.launch(executable_path=browser(), args=_FLAGS)
+        opened = await playwright.chromium.launch(executable_path=browser(), args=(*_FLAGS, *flags))
         yield opened
         await opened.close()
 

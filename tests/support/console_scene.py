@@ -65,7 +65,7 @@ async def show(page: Page, name: str) -> None:
 @contextlib.asynccontextmanager
 async def open_shop(*, samples: int) -> AsyncIterator[str]:
     """Serve the console for the time of a block, which gets its address; charts begin `samples` ago."""
-    async with serving_api() as api:
+    async with serving_api(cluster_id="shop-production") as api:
         members = tuple(MemberInfo(n, f"shop-{n - 1}", f"shop-{n - 1}:2222", voter=True) for n in (1, 2, 3))
         api.log.configuration = structs.replace(api.log.configuration, members=members)
         api.facts = replace(
@@ -84,11 +84,13 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
 
 
 @contextlib.asynccontextmanager
-async def serve_console(api: Api, *followers: str) -> AsyncIterator[str]:
+async def serve_console(api: Api, *followers: str, is_secure: bool = False) -> AsyncIterator[str]:
     """Serve the console for the time of a block, which gets its address."""
     said = asyncio.get_running_loop().create_future()
     access = Access((api.address, *followers), "", "")
-    console = asyncio.create_task(serve(access, "127.0.0.1:0", is_secure=False, say=said.set_result, clock=api.clock))
+    console = asyncio.create_task(
+        serve(access, "127.0.0.1:0", is_secure=is_secure, say=said.set_result, clock=api.clock)
+    )
     try:
         await asyncio.wait({said, console}, return_when=asyncio.FIRST_COMPLETED)
         yield said.result()

@@ -47,10 +47,17 @@ async def read_until(terminal: int, text: bytes) -> None:
 
 
 async def test_a_pipe_gets_one_table_with_queues_and_members(api: Api) -> None:
+    async with api.client() as client:
+        await client.publish("orders", b"two")
+        await client.create_queue("webhooks", size=1)
+        await client.publish("webhooks", b"one")
+        await client.fetch("webhooks")
+    api.log.advance(120)
     out, said = await asyncio.wait_for((await run_top(api, None)).communicate(), ENDS_S)
     assert said == b""
     rows = [line.split() for line in out.decode().splitlines()]
-    assert ["orders", "1", "0", "0.0", "0.0"] in [row[:5] for row in rows]
+    assert (rows[3][0], rows[3][-3:]) == ("webhooks", ["full,", "old", "unacked"]), "the most severe trouble is first"
+    assert rows[4][:5] == ["orders", "2", "0", "0.0", "0.0"]
     assert ["member", "1", "(m1)", "voter", "0", "leads"] in rows
 
 
@@ -94,7 +101,7 @@ async def test_a_terminal_shows_news_until_the_user_ends_it(
 
 
 def test_a_narrow_terminal_shows_fewer_columns_and_whole_numbers() -> None:
-    queue = ("a queue with a rather long name", "1,234,567", "12", "1,000.0", "999.0", "5 min", "3")
+    queue = ("a queue with a rather long name", "1,234,567", "12", "1,000.0", "999.0", "5 min", "3", "full")
     shown = {}
     for width in (100, 40, 24):
         console = Console(width=width)
@@ -102,5 +109,5 @@ def test_a_narrow_terminal_shows_fewer_columns_and_whole_numbers() -> None:
             console.print(lay_out(QUEUE_COLUMNS, [queue], width))
         shown[width] = [line.split() for line in captured.get().splitlines()]
     assert shown[100][1] == " ".join(queue).split()
-    assert shown[40][0] == ["QUEUE", "READY", "IN/S", "OUT/S"]
+    assert shown[40][0] == ["QUEUE", "READY", "TROUBLE"]
     assert shown[24][1][-1] == "1,234,567"

@@ -4,14 +4,14 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from http.cookies import Morsel, SimpleCookie
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
 from sybline.client.access import Access
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
-from tests.support.api_server import serving_api
+from tests.support.api_server import CLUSTER_ID, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.manual_clock import ManualClock
 
@@ -24,6 +24,11 @@ async def gateway() -> AsyncIterator[Gateway]:
         opened = Gateway(Access((api.address,), "", ""))
         yield opened
         await opened.close()
+
+
+@pytest.fixture
+def app(gateway: Gateway) -> Any:
+    return Console(gateway, ManualClock(), is_secure=False).build_app()
 
 
 async def test_consoles_on_two_ports_of_a_machine_have_logins_of_their_own(gateway: Gateway) -> None:
@@ -52,15 +57,95 @@ async def test_only_pages_of_the_console_may_change_something(gateway: Gateway, 
 async def test_every_answer_has_the_policy_that_allows_only_own_scripts(gateway: Gateway) -> None:
     app = Console(gateway, ManualClock(), is_secure=False).build_app()
     for method, path in (("GET", "/"), ("GET", "/assets/main.js"), ("GET", "/assets/none"), ("POST", "/api/logout")):
-        _, headers = await ask(app, path, {}, method=method)
-        policy = headers["content-security-policy"]
+        policy = (await ask(app, path, {}, method=method)).headers["content-security-policy"]
         assert policy.startswith("default-src 'none'; script-src 'self'; "), path
         assert "unsafe" not in policy
 
 
-async def log_in(app: Any, host: str) -> "Morsel[str]":
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"origin": "https://public.example:8443", "sec-fetch-site": "same-origin"},
+        {"origin": "http://public.example:81", "x-forwarded-host": "public.example:81, inner.example"},
+        {"origin": "http://public.example", "sybline-console": "http://public.example/sybline/"},
+    ],
+)
+async def test_a_proxy_may_rewrite_the_host(app: Any, headers: dict[str, str]) -> None:
+    assert (await ask(app, "/api/login", LOGIN, host="127.0.0.1:8080", **headers)).status == 200
+
+
+@pytest.mark.parametrize(
+    ("headers", "named"),
+    [
+        ({"origin": "http://public.example"}, "Origin is 'http://public.example', but Host is 'console.example'"),
+        ({"origin": "null"}, "X-Forwarded-Host is missing"),
+        ({"origin": "http://a.example", "sybline-console": "http://a.example.com/"}, "Origin"),
+        ({"origin": "http://a", "sybline-console": "http://a/", "sec-fetch-site": "same-site"}, "Sec-Fetch-Site"),
+    ],
+)
+async def test_a_cross_site_error_names_the_headers(app: Any, headers: dict[str, str], named: str) -> None:
+    response = await ask(app, "/api/login", LOGIN, **headers)
+    assert response.status == 403
+    assert named in json.loads(response.body)["message"]
+
+
+@pytest.mark.parametrize("header", [{"x-forwarded-proto": "https"}, {"sybline-console": "https://public.example/"}])
+async def test_the_cookie_is_secure_whenever_the_browser_uses_https(app: Any, header: dict[str, str]) -> None:
+    cookie = await log_in(app, "console.example", **header)
+    assert (cookie.key, cookie["secure"]) == ("__Host-sybline", True)
+
+
+@pytest.mark.parametrize(("host", "status"), [("console.example", 400), ("localhost:8080", 200), ("[::1]:80", 200)])
+async def test_with_https_a_login_by_plain_http_works_only_on_loopback(
+    gateway: Gateway, host: str, status: int
+) -> None:
+    app = Console(gateway, ManualClock(), is_secure=True).build_app()
+    response = await ask(app, "/api/login", LOGIN, host=host, origin=f"http://{host}")
+    assert (response.status, b"--https" in response.body) == (status, status == 400)
+
+
+@pytest.mark.parametrize(("name", "shown"), [("", CLUSTER_ID), ("Production", "Production")])
+async def test_the_cluster_is_named_with_and_without_a_session(gateway: Gateway, name: str, shown: str) -> None:
+    app = Console(gateway, ManualClock(), is_secure=False, name=name).build_app()
+    for cookie in ("", "sybline=expired", "sybline=ä", f"sybline={(await log_in(app, 'console.example')).value}"):
+        assert json.loads((await ask(app, "/api/me", {}, method="GET", cookie=cookie)).body)["cluster"] == shown
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "status"),
+    [
+        ("/api/login", b'{"user": "a", "user": "b", "password": "c"}', 400),
+        ("/api/login", {**LOGIN, "remember": True}, 400),
+        ("/api/login", {"user": ADMIN, "password": 123}, 400),
+        ("/api/login", b"", 400),
+        ("/api/login", b'{"user": [' + b"{}," * 500_000 + b"{}]}", 400),
+        ("/api/login?user=a", LOGIN, 400),
+        ("/api/call/Queues/PurgeQueue?ids=7", {"name": "q", "all": True}, 400),
+        ("/api/call/Queues/PurgeQueue", b"not even parsed" * 10_000, 401),
+        ("/api/me", {}, 405),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+async def test_input_that_would_be_misread_is_rejected(app: Any, path: str, body: object, status: int) -> None:
+    response = await ask(app, path, body)
+    assert response.status == status
+    assert json.loads(response.body)["message"]
+
+
+@pytest.mark.parametrize("base", ["http://a:port/", "http://a/x;Domain=b/", "http://[/", "nothing"])
+async def test_a_malformed_base_url_is_rejected(app: Any, base: str) -> None:
+    assert (await ask(app, "/api/login", LOGIN, **{"sybline-console": base})).status == 400
+
+
+class Response(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+
+async def log_in(app: Any, host: str, **sent: str) -> "Morsel[str]":
     """Log in at an address, and return the cookie."""
-    status, headers = await ask(app, "/api/login", LOGIN, host=host)
+    status, headers, _ = await ask(app, "/api/login", LOGIN, host=host, **sent)
     assert status == 200
     [cookie] = SimpleCookie(headers["set-cookie"]).values()
     return cookie
@@ -68,11 +153,12 @@ async def log_in(app: Any, host: str) -> "Morsel[str]":
 
 async def ask(
     app: Any, path: str, body: object, *, method: str = "POST", host: str = "console.example", **headers: str
-) -> tuple[int, dict[str, str]]:
-    """Return status and headers of an answer."""
+) -> Response:
+    """Send a request. A body that is not bytes is sent as JSON."""
     sent: list[Any] = []
 
-    came = [{"type": "http.request", "body": json.dumps(body).encode()}]
+    raw = body if isinstance(body, bytes) else json.dumps(body).encode()
+    came = [{"type": "http.request", "body": raw}]
 
     async def receive() -> dict[str, Any]:
         if not came:
@@ -82,7 +168,20 @@ async def ask(
     async def send(message: Any) -> None:
         sent.append(message)
 
-    given = [(name.encode(), value.encode()) for name, value in {"host": host, **headers}.items()]
-    scope = {"type": "http", "method": method, "path": path, "query_string": b"", "scheme": "http", "headers": given}
+    given = [
+        (name.encode(), value.encode())
+        for name, value in {"host": host, "content-length": str(len(raw)), **headers}.items()
+    ]
+    path, _, query = path.partition("?")
+    scope = {
+        "type": "http",
+        "method": method,
+        "path": path,
+        "raw_path": path.encode(),
+        "query_string": query.encode(),
+        "scheme": "http",
+        "headers": given,
+    }
     await app(scope, receive, send)
-    return sent[0]["status"], {name.decode(): value.decode() for name, value in sent[0]["headers"]}
+    received = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
+    return Response(sent[0]["status"], received, b"".join(each.get("body", b"") for each in sent[1:]))

@@ -19,4 +19,19 @@ def test_charts_keep_their_time_also_if_a_page_asks_less_often() -> None:
     history.take([pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))], 0.0)
     later = pb.Queue(name="orders", counts=pb.QueueCounts(ready=20), totals=pb.QueueTotals(published=30, acked=15))
     history.take([later], 6.0)
-    assert history.rings("orders") == ([5, 10, 15, 20], [0.0, 5.0, 5.0, 5.0], [0.0, 2.5, 2.5, 2.5])
+    assert history.rings("orders") == ([5, 10, 15, 20], [5.0, 5.0, 5.0], [2.5, 2.5, 2.5])
+
+
+def test_there_is_no_rate_before_the_second_sample() -> None:
+    history, orders = History(), pb.Queue(name="orders", totals=pb.QueueTotals(published=500))
+    history.take([orders], 0.0)
+    assert (history.show(orders)["in"], history.sums([orders])) == (None, ([0], [], []))
+
+
+def test_rejections_are_seen_also_if_the_member_reports_only_their_number() -> None:
+    history, seen = History(), []
+    for now_s, rejected in ((0.0, 7), (2.0, 7), (4.0, 9), (300.0, 9), (310.0, 9)):
+        orders = pb.Queue(name="orders", totals=pb.QueueTotals(refused={"queue_full": rejected}))
+        history.take([orders], now_s)
+        seen.append(history.show(orders)["trouble"])
+    assert seen == ["", "", "rejecting", "rejecting", ""]

@@ -90,7 +90,8 @@ class ConsumerDirectory:
                 self._unreported.discard(key)
         for stream in self._streams.values():
             stream.info.prefetch = stream.prefetch()
-        return {key: each.info for key, each in (*self._pollers.items(), *self._streams.items())}
+        pollers = {key: each.info for key, each in self._pollers.items()}
+        return pollers | {key: each.info for key, each in self._streams.items()}
 
     # --- reporting ---
     async def keep_reporting(self) -> None:

@@ -19,7 +19,7 @@ examples:
   kubectl port-forward svc/orders 2221 & sybline console      for a cluster on Kubernetes
 
 Users log in with their own names, and see what they may. The process keeps nothing; restart it at any time.
-Behind a proxy with HTTPS, say --https, so that browsers send the cookie by HTTPS only.
+It works behind a reverse proxy and under any path without further options. If the proxy serves HTTPS, add --https.
 """
 
 
@@ -39,7 +39,10 @@ def add_to(commands: Any) -> None:
         metavar="HOST:PORT",
         help="address of the pages (default: %(default)s)",
     )
-    parser.add_argument("--https", action="store_true", help="browsers reach it by HTTPS, through a proxy")
+    parser.add_argument("--https", action="store_true", help="accept logins only by HTTPS, through a proxy")
+    parser.add_argument(
+        "--name", type=trim, default="", help="name of the cluster on every page (default: its member.cluster_id)"
+    )
     add_server_arguments(parser)
     parser.set_defaults(run=run)
 
@@ -66,7 +69,7 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.console.serving import serve
 
     try:
-        run_until_stopped(serve(access, arguments.listen, is_secure=arguments.https, say=_say))
+        run_until_stopped(serve(access, arguments.listen, is_secure=arguments.https, name=arguments.name, say=_say))
     except Stopped:  # nothing was under way that could be lost
         return 0
     except OSError as error:

@@ -14,13 +14,14 @@ from sybline.client.access import Access
 _EVERY_S: Final = 2.0
 _EXAMPLES: Final = """\
 examples:
-  sybline top                       the fullest queues first; q or Ctrl-C ends it
+  sybline top                       queues with trouble first, then the fullest; q or Ctrl-C ends it
   sybline top orders                only queues whose names begin so
   sybline top --server orders-0 --server orders-1      goes on with the other member when one dies
   sybline top | cat                 one table of all queues, as text
 
 IN/S and OUT/S are messages that entered the queue, and that were acknowledged. DEAD is what waits in its dead-letter
-queue. Members are shown to users that may manage the cluster.
+queue. TROUBLE says why a queue needs attention; `sybline queues show NAME` has the figures and the consumers.
+Members are shown to users that may manage the cluster.
 """
 
 

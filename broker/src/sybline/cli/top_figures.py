@@ -13,11 +13,12 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import BrokerError, LoginRefused, Unavailable
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, History
+from sybline.console.troubles import TroubleKind, count_messages, severity
 from sybline.v1 import admin_pb2, queues_pb2
 
 _CALL_S: Final = 3.0  # news that take longer come from another member
 _PATIENCE_S: Final = 1.0  # then the screen says that no member answers, and the next look asks again
-QUEUE_COLUMNS: Final = ("QUEUE", "READY", "LEASED", "IN/S", "OUT/S", "OLDEST", "DEAD")
+QUEUE_COLUMNS: Final = ("QUEUE", "READY", "LEASED", "IN/S", "OUT/S", "OLDEST", "DEAD", "TROUBLE")
 MEMBER_COLUMNS: Final = ("MEMBER", "ROLE", "LAG", "STATE")
 Rows = Sequence[tuple[str, ...]]
 
@@ -26,7 +27,7 @@ class ClusterFigures(NamedTuple):
     """One look at the cluster."""
 
     headline: str
-    queues: Rows  # as QUEUE_COLUMNS; the fullest first
+    queues: Rows  # as QUEUE_COLUMNS; those with trouble first, then the fullest
     members: Rows  # as MEMBER_COLUMNS; empty: the user may not see them
 
 
@@ -66,7 +67,9 @@ class Watcher:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
         self._history.take(queues, asyncio.get_running_loop().time())
         rows = self._queue_rows(queues)
-        headline = f"{len(rows):,} queues, {sum(map(_count, queues)):,} messages"
+        headline = f"{len(rows):,} queues, {sum(map(count_messages, queues)):,} messages"
+        if troubled := sum(row[-1] != "-" for row in rows):
+            headline += f", {troubled:,} with trouble"
         if membership.leader:
             headline += f", member {membership.leader} leads"
         return ClusterFigures(headline, rows, _member_rows(membership))
@@ -90,10 +93,16 @@ class Watcher:
         return admin_pb2.Membership()
 
     def _queue_rows(self, queues: Sequence[queues_pb2.Queue]) -> Rows:
-        """Return a row for each queue. Its dead letters are a column, not a row of their own."""
-        totals = {queue.name: _count(queue) for queue in queues}
-        shown = [queue for queue in queues if queue.dead_letters_of not in totals]
-        return [self._row(queue, totals) for queue in sorted(shown, key=lambda queue: (-_count(queue), queue.name))]
+        """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
+        totals = {queue.name: count_messages(queue) for queue in queues}
+        troubles = {queue.name: [each.kind for each in self._history.troubles(queue)] for queue in queues}
+        for queue in queues:
+            if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:
+                troubles[queue.name].remove(TroubleKind.DEAD_LETTERS)
+                troubles[queue.dead_letters_of].append(TroubleKind.DEAD_LETTERS)
+        shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
+        shown.sort(key=lambda queue: (severity(troubles[queue.name]), -totals[queue.name], queue.name))
+        return [(*self._row(queue, totals), ", ".join(troubles[queue.name]) or "-") for queue in shown]
 
     def _row(self, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
         _, rates_in, rates_out = self._history.rings(queue.name)
@@ -102,16 +111,11 @@ class Watcher:
             queue.name,
             f"{counts.ready:,}",
             f"{counts.leased:,}",
-            f"{rates_in[-1]:,.1f}",
-            f"{rates_out[-1]:,.1f}",
+            f"{rates_in[-1]:,.1f}" if rates_in else "-",
+            f"{rates_out[-1]:,.1f}" if rates_out else "-",
             show_span(counts.oldest_ms) if counts.oldest_ms else "-",
             "-" if dead is None else f"{dead:,}",
         )
-
-
-def _count(queue: queues_pb2.Queue) -> int:
-    counts = queue.counts
-    return int(counts.ready + counts.leased + counts.delayed + counts.waiting)
 
 
 def _member_rows(membership: admin_pb2.Membership) -> Rows:

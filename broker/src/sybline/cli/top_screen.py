@@ -23,8 +23,9 @@ from sybline.client.errors import Unavailable
 _KEYS: Final = 64  # bytes that are read at a time
 _GAP: Final = 2  # spaces between columns
 _NAME_MIN: Final = 12  # cells of the first column; other columns go before it gets narrower
+_TROUBLE_MIN: Final = 12  # cells; enough for any one kind of trouble
 # Left out first where the terminal is narrow.
-_LEAST_NEEDED: Final = ("OLDEST", "LEASED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/S")
+_LEAST_NEEDED: Final = ("OLDEST", "LEASED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/S", "TROUBLE")
 
 
 class Screen:
@@ -58,9 +59,11 @@ class Screen:
 
 
 def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
-    """Return a table of the columns that fit into this width. Numbers are never cut, only names."""
+    """Return a table of the columns that fit into this width. Numbers are never cut, only texts."""
     widths = [max(map(cell_len, cells)) for cells in zip(columns, *rows, strict=True)]
     shown = list(range(len(columns)))
+    if "TROUBLE" in columns:  # The most severe trouble is first, so the rest may be cut.
+        widths[-1] = min(widths[-1], max(_TROUBLE_MIN, width - sum(_GAP + each for each in widths[:-1])))
 
     def left_for_names() -> int:
         return width - sum(_GAP + widths[place] for place in shown[1:])
@@ -73,7 +76,7 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     widths[0] = max(1, min(widths[0], left_for_names()))
     table = Table(box=None, padding=(0, _GAP, 0, 0), pad_edge=False, header_style="bold")
     for place in shown:
-        is_text = place == 0 or columns[place] in ("ROLE", "STATE")
+        is_text = place == 0 or columns[place] in ("ROLE", "STATE", "TROUBLE")
         table.add_column(columns[place], justify="left" if is_text else "right", no_wrap=True, width=widths[place])
     for row in rows:
         table.add_row(*(Text(row[place]) for place in shown))

@@ -1,34 +1,54 @@
 """The console's pages and what they ask for. Each answer comes from a member, for the user of the cookie."""
 
+import asyncio
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 import grpc
 from google.protobuf.message_factory import GetMessageClass
+from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import Request
-from starlette.responses import FileResponse, JSONResponse, Response
-from starlette.routing import Mount, Route
+from starlette.responses import FileResponse, JSONResponse, RedirectResponse, Response
+from starlette.routing import Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from sybline.api.error_texts import CallError
+from sybline import limits
+from sybline.api.error_texts import CallError, Word
+from sybline.api.validation import invalid
 from sybline.client.errors import read_reason
 from sybline.client.listing import list_all
 from sybline.clock import Clock
+from sybline.console.browser import (
+    AnyPrefix,
+    SameOriginOnly,
+    SessionCookie,
+    explain_plain_http,
+    find_cookie,
+)
 from sybline.console.gateway import CALL_S, Gateway, UserSession
-from sybline.console.history import DEAD_LETTERS, History, ShownQueue
+from sybline.console.history import History, ShownQueue
 from sybline.console.members import show_members
+from sybline.console.troubles import severity
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
-from sybline.rest.json_messages import read_message, read_object, show_message
+from sybline.rest.json_messages import read_message, show_message
+from sybline.rest.operations import Operation, build_routes
 from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
 
 _STATIC: Final = Path(__file__).parent / "static"
+_ASSETS: Final = StaticFiles(directory=_STATIC)
+_PAGES: Final = ("overview", "queues", "dead-letters", "consumers", "members", "users")  # as in main.js
+_ADD_SLASH: Final = 'if (!location.pathname.endsWith("/")) location.replace(`${location.origin}${location.pathname}/`);'
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; "
     "base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
@@ -40,6 +60,9 @@ _HEADERS: Final = (
     (b"cache-control", b"no-cache"),
 )
 _FIRST: Final = 100  # queues that a page shows until it has all of them
+_SMALL_BYTES: Final = limits.STRANGERS_REQUEST_BYTES_MAX  # of a request body
+_LOGIN_FIELDS: Final = {"user": str, "password": str}
+_LOGIN_VALUES_MAX: Final = 100
 _TROUBLED: Final = 5  # queues on the first page
 _NO_ANSWER: Final = "the cluster does not answer: it has no leader, or cannot be reached"
 
@@ -47,74 +70,95 @@ _NO_ANSWER: Final = "the cluster does not answer: it has no leader, or cannot be
 class Console:
     """Serves the pages of the console, and the calls that they make."""
 
-    def __init__(self, gateway: Gateway, clock: Clock, *, is_secure: bool) -> None:
-        """`is_secure`: browsers reach the console by HTTPS, so the cookie travels by nothing else."""
+    def __init__(self, gateway: Gateway, clock: Clock, *, is_secure: bool, name: str = "") -> None:
+        """Prepare the console.
+
+        Args:
+            gateway: Reaches the members.
+            clock: Times the samples of the charts.
+            is_secure: Browsers must use HTTPS. Without it, the cookie is still Secure for those that do.
+            name: The name of the cluster on the pages. Default: the cluster id that the members report.
+        """
         self._gateway = gateway
         self._clock = clock
         self._history = History()
         self._is_secure = is_secure
+        self._name = name
 
     def build_app(self) -> Starlette:
         """Return the application."""
+        api = {
+            "/login": {"POST": Operation(self._log_in, reads_body=True)},
+            "/logout": {"POST": Operation(self._log_out)},
+            "/me": {"GET": Operation(self._me)},
+            "/members": {"GET": Operation(self._members)},
+            "/traffic": {"GET": Operation(self._traffic)},
+            "/queues": {"GET": Operation(self._queues)},
+            "/first-queues": {"GET": Operation(self._first_queues)},
+            "/dead-letters": {"GET": Operation(self._dead_letters)},
+            "/queue": {"GET": Operation(self._queue, query=("name",))},
+            "/call/{service}/{method}": {"POST": Operation(self._call, reads_body=True)},
+        }
         return Starlette(
-            middleware=[Middleware(_Headers), Middleware(GZipMiddleware, minimum_size=1_000, compresslevel=5)],
-            exception_handlers={grpc.aio.AioRpcError: _refused, CallError: _malformed, _ForeignPage: _forbidden},
+            middleware=[
+                Middleware(_Headers),
+                Middleware(GZipMiddleware, minimum_size=1_000, compresslevel=5),
+                Middleware(SameOriginOnly),
+                Middleware(AnyPrefix),
+            ],
+            exception_handlers={
+                grpc.aio.AioRpcError: _refused,
+                CallError: _malformed,
+                HTTPException: _no_route,
+            },
             routes=[
-                Route("/api/login", self._log_in, methods=["POST"]),
-                Route("/api/logout", self._log_out, methods=["POST"]),
-                Route("/api/me", self._me),
-                Route("/api/members", self._members),
-                Route("/api/traffic", self._traffic),
-                Route("/api/queues", self._queues),
-                Route("/api/first-queues", self._first_queues),
-                Route("/api/dead-letters", self._dead_letters),
-                Route("/api/queue", self._queue),
-                Route("/api/call/{service}/{method}", self._call, methods=["POST"]),
-                Mount("/assets", StaticFiles(directory=_STATIC)),
+                *build_routes({f"/api{path}": operations for path, operations in api.items()}),
+                Route("/assets/{name}", _asset),
                 Route("/{path:path}", _page),
             ],
         )
 
     # --- the session ---
-    def _cookie(self, request: Request) -> str:
-        """Return the name of the cookie. Browsers send a cookie to all ports of a host, so each port has its own name.
+    def _cookie(self, request: Request) -> SessionCookie:
+        return find_cookie(request.headers, requires_https=self._is_secure)
 
-        Otherwise a login at the console of one cluster would end that at another one on the same machine.
-        """
-        port = request.url.port
-        return f"{'__Host-' if self._is_secure else ''}sybline{'' if port is None else f'-{port}'}"
+    def _explain_plain_http(self, request: Request) -> str:
+        return explain_plain_http(request.headers) if self._is_secure else ""
 
     async def _log_in(self, request: Request) -> Response:
-        _check_origin(request)
-        given = read_object(await read_body(request))
-        token = await self._gateway.log_in(str(given.get("user", "")), str(given.get("password", "")))
+        if problem := self._explain_plain_http(request):
+            return JSONResponse({"message": problem, "reason": "HTTPS_REQUIRED"}, status_code=400)
+        cookie = self._cookie(request)
+        token = await self._gateway.log_in(*await _read_login(request))
         answer = JSONResponse({})
-        answer.set_cookie(self._cookie(request), token, httponly=True, samesite="strict", secure=self._is_secure)
+        answer.set_cookie(cookie.name, token, **cookie.attributes)
         return answer
 
     async def _log_out(self, request: Request) -> Response:
-        _check_origin(request)
         session = self._session(request)
         if session.token:
             # Without a leader, the session ends by time. This browser must forget it in any case.
             with contextlib.suppress(grpc.aio.AioRpcError):
                 await session.call("LogOut", mq_pb2.LogOutRequest())
         answer = JSONResponse({})
-        answer.delete_cookie(self._cookie(request), httponly=True, samesite="strict", secure=self._is_secure)
+        cookie = self._cookie(request)
+        answer.delete_cookie(cookie.name, **cookie.attributes)
         return answer
 
     async def _me(self, request: Request) -> Response:
-        """Return the user of the cookie with its rights; without a session, an answer without a name, and no error."""
+        """Return the cluster's name, and the user of the cookie with its rights. Without a session, the user is ""."""
         try:
             answer = await self._session(request).call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.UNAUTHENTICATED:
                 raise
-            return JSONResponse({"username": "", "rights": []})
-        return JSONResponse(show_message(answer))
+            answer = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
+        cluster = self._name or answer.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
+        return JSONResponse({**show_message(answer), "cluster": cluster, "problem": self._explain_plain_http(request)})
 
     def _session(self, request: Request) -> UserSession:
-        return UserSession(self._gateway, request.cookies.get(self._cookie(request), ""))
+        token = request.cookies.get(self._cookie(request).name, "")
+        return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "")
 
     # --- looking ---
     async def _members(self, request: Request) -> Response:
@@ -145,20 +189,20 @@ class Console:
     async def _dead_letters(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
         queues = await _list_queues(self._session(request))
-        holding = [shown for shown in self._show(queues) if shown["trouble"] == DEAD_LETTERS]
+        holding = [shown for shown in self._show(queues) if shown["origin"] is not None and shown["ready"]]
         return JSONResponse({"queues": holding, "total": len(queues)})
 
     async def _traffic(self, request: Request) -> Response:
-        """Return the last minutes of all queues together, and the fullest of those that need their user."""
+        """Return the last minutes of all queues together, and the queues that need attention most."""
         queues = await _list_queues(self._session(request))
         troubled = [shown for shown in self._show(queues) if shown["trouble"]]
-        troubled.sort(key=lambda shown: -shown["ready"])
+        troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
         ready, rates_in, rates_out = self._history.sums(queues)
         queues_shown = {"total": len(queues), "troubled": len(troubled), "first": troubled[:_TROUBLED]}
         return JSONResponse({**queues_shown, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _queue(self, request: Request) -> Response:
-        asked = pb.GetQueueRequest(name=request.query_params.get("name", ""))
+        asked = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
         answer: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", asked)
         [shown] = self._show([answer.queue])
         ready, rates_in, rates_out = self._history.rings(answer.queue.name)
@@ -168,14 +212,17 @@ class Console:
     # --- doing ---
     async def _call(self, request: Request) -> Response:
         """Call a method of the gRPC API with JSON, as REST does."""
-        _check_origin(request)
         service = SERVICES.get(request.path_params["service"])
         method = None if service is None else service.methods_by_name.get(request.path_params["method"])
         if service is None or method is None:
             return JSONResponse({"message": "there is no such method"}, status_code=404)
+        session = self._session(request)
+        # Parsing a large body takes much memory, so a member checks the session first.
+        if "transfer-encoding" in request.headers or int(request.headers.get("content-length", 0)) > _SMALL_BYTES:
+            await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         asked = read_message(await read_body(request), GetMessageClass(method.input_type)())
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
-        return JSONResponse(show_message(await self._session(request).call(name, asked, within_s=CALL_S)))
+        return JSONResponse(show_message(await session.call(name, asked, within_s=CALL_S)))
 
 
 async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
@@ -184,22 +231,33 @@ async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
     return found.queues
 
 
+async def _read_login(request: Request) -> tuple[str, str]:
+    """Return the user and the password. Anyone may send this request, so its size and its time are limited."""
+    try:
+        async with asyncio.timeout(limits.STRANGERS_REQUEST_S_MAX):
+            given = parse_json(await read_body(request, _SMALL_BYTES), values_max=_LOGIN_VALUES_MAX)
+    except TimeoutError as error:
+        raise invalid("request", "the request body did not arrive in time") from error
+    except DocumentError as error:
+        raise invalid("request", "the body must be JSON: {}", Word(str(error))) from error
+    if not isinstance(given, dict) or {name: type(value) for name, value in given.items()} != _LOGIN_FIELDS:
+        raise invalid("request", "a login must have exactly two fields, the strings user and password")
+    return given["user"], given["password"]
+
+
 # --- errors ---
-class _ForeignPage(Exception):
-    """A page of another site sent the request."""
+def _read_cluster_id(error: grpc.aio.AioRpcError) -> str:
+    """Return the cluster id that members send with UNAUTHENTICATED."""
+    details = dict(tuple(error.trailing_metadata() or ())).get("grpc-status-details-bin", b"")
+    info = error_details_pb2.ErrorInfo()
+    for detail in status_pb2.Status.FromString(details).details:
+        detail.Unpack(info)  # Details of other types leave it unchanged.
+    return str(info.metadata.get("cluster_id", ""))
 
 
-def _check_origin(request: Request) -> None:
-    """Refuse changes that a page of another site asks for. The cookie alone would be a proof against most browsers."""
-    origin = request.headers.get("origin")
-    if origin is not None and origin.partition("://")[2] != request.headers.get("host"):
-        raise _ForeignPage
-    if request.headers.get("sec-fetch-site", "same-origin") not in ("same-origin", "none"):
-        raise _ForeignPage
-
-
-async def _forbidden(_: Request, __: Exception) -> Response:
-    return JSONResponse({"message": "only the console's own pages may do this"}, status_code=403)
+async def _no_route(_: Request, error: Exception) -> Response:
+    assert isinstance(error, HTTPException)
+    return JSONResponse({"message": error.detail}, status_code=error.status_code, headers=error.headers)
 
 
 async def _malformed(_: Request, error: Exception) -> Response:
@@ -215,7 +273,21 @@ async def _refused(_: Request, error: Exception) -> Response:
 
 
 # --- pages ---
-async def _page(_: Request) -> Response:
+async def _asset(request: Request) -> Response:
+    return await _ASSETS.get_response(request.path_params["name"], request.scope)
+
+
+async def _page(request: Request) -> Response:
+    """Return the one HTML file. Its URLs are relative, so the console's own address must end with a slash."""
+    path = request.scope["path"]
+    if path.startswith("/api/") and path.count("/") == 2 and not path.endswith("/"):
+        raise HTTPException(404, "there is no such route")
+    last = path.rpartition("/")[2]
+    if request.scope["query_string"] == b"add-slash":
+        # A proxy that strips its prefix turns `/prefix` into `/`, and only the browser knows that the slash is missing.
+        return Response("" if last else _ADD_SLASH, media_type="text/javascript")
+    if last and last not in _PAGES:
+        return RedirectResponse(f"./{quote(last)}/")
     return FileResponse(_STATIC / "index.html")
 
 

@@ -36,9 +36,11 @@ class Gateway:
             AioRpcError: it was refused, or no member answered.
         """
         # With the key, a message is stored once, also if the member that stored it died before it answered.
-        more = (("authorization", f"Bearer {token}"), (IDEMPOTENCY_KEY, secrets.token_hex()))
+        more = [(IDEMPOTENCY_KEY, secrets.token_hex())]
+        if token:  # A call without one is rejected at once, also without a leader.
+            more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
-        ask = partial(self._connection.ask, method, request, more=more, ends_s=ends_s)
+        ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s)
         return await (ask(at=at) if at else self._ask_any(ask))
 
     async def log_in(self, username: str, password: str) -> str:

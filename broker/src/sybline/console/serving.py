@@ -7,6 +7,7 @@ from typing import Final
 
 import uvicorn
 
+from sybline import limits
 from sybline.acceptor import listen
 from sybline.addresses import host_and_port
 from sybline.client.access import Access
@@ -26,9 +27,17 @@ class _Server(uvicorn.Server):
 
 
 async def serve(
-    access: Access, address: str, *, is_secure: bool, say: Callable[[str], None], clock: Clock | None = None
+    access: Access,
+    address: str,
+    *,
+    is_secure: bool,
+    name: str = "",
+    say: Callable[[str], None],
+    clock: Clock | None = None,
 ) -> None:
     """Serve until cancelled. `say` gets the address of the pages once the port is open. `clock`: the system's if none.
+
+    `is_secure` and `name` are as for `Console`.
 
     Raises:
         OSError: the port cannot be used.
@@ -36,9 +45,16 @@ async def serve(
     host, port = host_and_port(address)
     listener = listen(host, port, purpose="the console", backlog=_BACKLOG)
     gateway = Gateway(access)
-    app = Console(gateway, clock or SystemClock(), is_secure=is_secure).build_app()
+    app = Console(gateway, clock or SystemClock(), is_secure=is_secure, name=name).build_app()
     config = uvicorn.Config(
-        app, log_config=None, access_log=False, server_header=False, lifespan="off", timeout_graceful_shutdown=_STOP_S
+        app,
+        log_config=None,
+        access_log=False,
+        server_header=False,
+        lifespan="off",
+        timeout_graceful_shutdown=_STOP_S,
+        timeout_keep_alive=limits.PROXY_KEEP_ALIVE_S,
+        ws="none",
     )
     server = _Server(config)
     say(f"http://{host}:{listener.getsockname()[1]}")

@@ -189,7 +189,7 @@ export function actionsOf(name, state, done) {
           await call("Queues/DeleteQueue", { name });
           return `${name} is deleted.`;
         },
-        done: () => go("/queues"),
+        done: () => go("queues"),
       }),
     back: () => moveBack({ queue: name, origin: state().origin, total: Number(state().counts.ready), done }),
   };

@@ -1,8 +1,11 @@
 // One dialog for everything that changes something: what will happen, what to fill in, and the same as a command.
-import { button, h, setText } from "./dom.js";
+import { button, h, setText, visible } from "./dom.js";
 
 /** Quote an argument for a shell where it needs that. */
-const quote = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+function quote(text) {
+  if (visible(text) !== text) return `$'${visible(text.replace(/['\\]/g, "\\$&"))}'`; // The shell reads the escapes.
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
 
 /** Return a command line: command("queues purge", name, ["--yes", true], ["--count", 5]). */
 export function command(what, ...parts) {
@@ -54,7 +57,9 @@ export function ask({
     result = h("p", { role: "status" }),
     line = h("code");
   const inputs = fields.map((field) => {
-    const settings = { name: field.name, required: field.required, autocomplete: "off", spellcheck: "false" };
+    // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
+    const autocomplete = field.type === "password" ? "new-password" : "off";
+    const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
     if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 });
     if (field.type === "list") return h("textarea", { ...settings, rows: 3 }, (field.value ?? []).join("\n"));
     if (field.options)
@@ -73,7 +78,7 @@ export function ask({
   const values = () =>
     Object.fromEntries(inputs.map((input) => [input.name, input.type === "checkbox" ? input.checked : input.value]));
   function changed() {
-    go.disabled = typed !== "" && proof.value !== typed;
+    go.disabled = typed !== "" && visible(proof.value) !== visible(typed);
     if (shown) setText(line, shown(values()));
   }
   async function submit(event) {

@@ -2,7 +2,14 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** Make an element: h("a.big", {href: "/", onclick}, "text", child, …). The attributes may be left out. */
+/** Return a text with its bidirectional controls as escapes. Otherwise one name could be made to look like another. */
+export const visible = (text) =>
+  text.replace(/\p{Bidi_Control}/gu, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+/** Return a text as an element shows it. What the user edits, and whole bodies, stay as they are. */
+const shownIn = (element, text) => (["TEXTAREA", "PRE"].includes(element.tagName) ? text : visible(text));
+
+/** Make an element: h("a.big", {href: "./", onclick}, "text", child, …). The attributes may be left out. */
 export const h = (what, ...parts) => make((tag) => document.createElement(tag), what, parts);
 
 /** The same for SVG. */
@@ -16,6 +23,7 @@ function make(create, what, parts) {
   for (const [name, value] of Object.entries(hasAttributes ? parts[0] : {})) {
     if (value === undefined || value === false) continue;
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    else if (name === "title") element.title = visible(value);
     else element.setAttribute(name, value === true ? "" : value);
   }
   return put(element, hasAttributes ? parts.slice(1) : parts);
@@ -24,7 +32,10 @@ function make(create, what, parts) {
 /** Give an element these children instead of its own. Lists are taken apart; false, null and undefined are left out. */
 export function put(element, ...children) {
   element.replaceChildren(
-    ...children.flat(2).filter((child) => child !== undefined && child !== null && child !== false),
+    ...children
+      .flat(2)
+      .filter((child) => child !== undefined && child !== null && child !== false)
+      .map((child) => (typeof child === "string" ? shownIn(element, child) : child)),
   );
   return element;
 }
@@ -42,7 +53,8 @@ export function table(columns, rows, kind = "table") {
 
 /** Change a text only if it is another one: untouched rows cost no layout. */
 export function setText(node, text) {
-  if (node.textContent !== text) node.textContent = text;
+  const shown = shownIn(node, text ?? "");
+  if (node.textContent !== shown) node.textContent = shown;
 }
 
 const hasMouse = matchMedia("(hover: hover)"); // a finger leaves the state "hover" behind
@@ -61,10 +73,13 @@ const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFracti
 export const count = (n) => whole.format(Math.round(n));
 export const messages = (n) => `${count(n)} ${Number(n) === 1 ? "message" : "messages"}`;
 export const short = (n) => (n < 10000 ? whole.format(Math.round(n)) : compact.format(n));
-export const rate = (n) => (n === 0 ? "0" : n < 10 ? n.toFixed(1) : short(n));
+export const rate = (n) => (n === null ? "–" : n === 0 ? "0" : n < 10 ? n.toFixed(1) : short(n));
 
-export const bytes = (n) =>
-  n > 1e9 ? `${(n / 1e9).toFixed(0)} GB` : n > 1e6 ? `${(n / 1e6).toFixed(0)} MB` : `${(n / 1e3).toFixed(0)} kB`;
+export function bytes(n) {
+  if (n > 1e9) return `${(n / 1e9).toFixed(0)} GB`;
+  if (n > 1e6) return `${(n / 1e6).toFixed(0)} MB`;
+  return n > 1e3 ? `${(n / 1e3).toFixed(0)} kB` : `${n} B`;
+}
 
 export function age(seconds) {
   if (seconds < 1) return "–";

@@ -1,21 +1,23 @@
 // The login. The token stays in a cookie that no script can read.
-import { send } from "./api.js";
+import { clusterName, identify, loginProblem, parse, send } from "./api.js";
 import { h, setText } from "./dom.js";
+
+const NO_COOKIE =
+  "The password is correct, but the session did not come back. Allow cookies for this site, and check that the proxy " +
+  "passes on the headers Set-Cookie and Cookie.";
 
 export function loginPage(main, done) {
   const user = h("input", { name: "user", autocomplete: "username", required: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
-  const problem = h("p.warn", { role: "alert" });
+  const problem = h("p.warn", { role: "alert" }, loginProblem());
   async function logIn(event) {
     event.preventDefault();
     setText(problem, "");
     try {
-      const answer = await send("/api/login", {
-        method: "POST",
-        body: JSON.stringify({ user: user.value, password: password.value }),
-      });
-      if (answer.ok) return done();
-      setText(problem, (await answer.json()).message);
+      const body = JSON.stringify({ user: user.value, password: password.value });
+      await parse(await send("login", { method: "POST", body }));
+      if (await identify()) return done();
+      setText(problem, NO_COOKIE);
     } catch (error) {
       setText(problem, error.message);
     }
@@ -25,7 +27,7 @@ export function loginPage(main, done) {
     h(
       "form.card.login",
       { onsubmit: logIn },
-      h("h1", "Log in"),
+      h("h1", clusterName() ? `Log in to ${clusterName()}` : "Log in"),
       h("label", "User", user),
       h("label", "Password", password),
       problem,

@@ -1,9 +1,9 @@
 // The frame around every page: navigation, keys, colours, the login, and which page an address means.
-import { go, namedQueue } from "./address.js";
-import { canAny, forget, identify, renew } from "./api.js";
+import { go, namedPage, namedQueue } from "./address.js";
+import { canAny, clusterName, forget, identify, renew, send } from "./api.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
-import { button, h, icon, isCommand } from "./dom.js";
+import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { loginPage } from "./login.js";
 import { membersPage } from "./members.js";
 import { overviewPage } from "./overview.js";
@@ -12,7 +12,7 @@ import { queuesPage } from "./queues.js";
 import { usersPage } from "./users.js";
 
 const PAGES = [
-  // path, title, page, actions of which one is needed
+  // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue"]],
@@ -36,7 +36,7 @@ function flipTheme() {
 }
 
 async function logOut() {
-  await fetch("/api/logout", { method: "POST" }).catch(() => {}); // then the session ends by time
+  await send("logout", { method: "POST" }).catch(() => {}); // then the session ends by time
   forget();
   askLogin();
 }
@@ -56,21 +56,28 @@ function drawNavigation(user) {
   nav.replaceChildren(
     h(
       "a.brand",
-      { href: "/" },
-      h("img", { src: "/assets/icon.svg", alt: "", width: 26, height: 26 }),
+      { href: "./" },
+      h("img", { src: "assets/icon.svg", alt: "", width: 26, height: 26 }),
       h("b", "Sybline"),
     ),
+    h("p.cluster", clusterName()),
     h(
       "ul",
       usable().map(([path, label]) =>
         h(
           "li",
-          h("a", { href: path === "overview" ? "/" : `/${path}`, "data-page": path }, icon(path), h("span", label)),
+          h("a", { href: path === "overview" ? "./" : path, "data-page": path }, icon(path), h("span", label)),
         ),
       ),
     ),
     drawFoot(user),
   );
+}
+
+/** Name the cluster in the browser's title, and above the page where the navigation has no room for it. */
+function nameCluster(page) {
+  document.title = visible([page, clusterName(), "Sybline"].filter(Boolean).join(" · "));
+  put(document.getElementById("cluster"), clusterName());
 }
 
 /** Show the page of the address bar; every page returns what ends it. */
@@ -81,9 +88,9 @@ async function show() {
   leave(); // another click may have shown a page meanwhile
   drawNavigation(user);
   main.replaceChildren();
-  const [path, title, page] = usable().find(([each]) => `/${each}` === location.pathname) ?? PAGES[0];
+  const [path, title, page] = usable().find(([each]) => each === namedPage()) ?? PAGES[0];
   const name = path === "queues" && namedQueue();
-  document.title = `${name || title} · Sybline`;
+  nameCluster(name || title);
   nav.querySelector(`[data-page="${path}"]`)?.setAttribute("aria-current", "page");
   leave = name ? queuePage(main, name) : page(main);
   main.append(drawFoot(user));
@@ -93,12 +100,12 @@ function askLogin() {
   leave();
   nav.replaceChildren();
   main.replaceChildren();
-  document.title = "Log in · Sybline";
+  nameCluster("Log in");
   loginPage(main, show);
 }
 
 document.addEventListener("click", (event) => {
-  const link = event.target.closest?.("a[href^='/']");
+  const link = event.target.closest?.("a[href]:not([href^='#'])");
   if (!link || event.metaKey || event.ctrlKey || event.shiftKey || event.button) return;
   event.preventDefault();
   go(link.getAttribute("href"));

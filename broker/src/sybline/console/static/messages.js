@@ -1,53 +1,17 @@
 // The messages of a queue: read without taking them, and each with what can be done to it.
 import { call, can } from "./api.js";
+import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, command } from "./dialog.js";
-import { age, button, count, h, icon, put, setText, table } from "./dom.js";
+import { age, button, h, put, setText, table } from "./dom.js";
 import { explain } from "./redrive.js";
 
 const PAGE = 50;
 const COLUMNS = { "#": "n", Body: "", State: "wide", Age: "n", Failed: "n wide" };
 
-/** Indent JSON without reading it: parsed numbers would lose digits. Anything else stays as it came. */
-function pretty(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return text;
-  }
-  const tokens = text.match(/"(?:[^"\\]|\\.)*"|[{}[\]:,]|[^\s{}[\]:,"]+/g);
-  let depth = 0,
-    out = "";
-  const line = () => `\n${"  ".repeat(depth)}`;
-  tokens.forEach((token, i) => {
-    if ("}]".includes(token)) {
-      depth--;
-      if (!"{[".includes(tokens[i - 1])) out += line();
-    }
-    out += token;
-    if ("{[".includes(token)) {
-      depth++;
-      if (!"}]".includes(tokens[i + 1])) out += line();
-    }
-    if (token === ",") out += line();
-    if (token === ":") out += " ";
-  });
-  return out;
-}
-
-/** Return the text of a body as it was sent, or else base64. `cut`: it may end in half a character. */
-function decode(base64, cut) {
-  const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
-  try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: cut });
-  } catch {
-    return `base64:${base64}`;
-  }
-}
-
 /** Return the two rows of a message: one line, and below it all of it, which a click shows. */
-function messageRows(message, number, actions) {
-  const cut = atob(message.body).length < message.size,
-    body = decode(message.body, cut),
+function messageRows(queue, message, number, actions) {
+  const bytes = fromBase64(message.body),
+    body = decode(bytes, bytes.length < message.size),
     letter = message.dead_letter;
   const id = `message-${message.id}`,
     full = h("tr.full", { hidden: true, id });
@@ -61,23 +25,18 @@ function messageRows(message, number, actions) {
   }
 
   function drawWhole() {
-    const copied = h("span", "Copy");
-    const copy = button(
-      [icon("copy"), copied],
-      () => navigator.clipboard.writeText(body).then(() => setText(copied, "Copied")),
-      "quiet",
-    );
+    const { text, note, buttons } = bodyView(queue, message);
     const headers = Object.entries({ ...message.headers?.texts, ...message.headers?.data });
     return [
       h(
         "div.facts",
-        h("span", "id ", h("code", message.id), cut && ` · the first part of ${count(message.size)} bytes`),
-        h("span", actions(message), copy),
+        h("span", "id ", h("code", message.id), note),
+        h("span", actions(message), buttons),
       ),
       letter &&
         h("p", `From ${letter.queue}: ${explain(letter.reason)}. Failed attempts: ${letter.failures}.`),
       headers.length > 0 && h("p", headers.map(([key, value]) => `${key}: ${value}`).join(" · ")),
-      h("pre", pretty(body)),
+      ...text,
     ];
   }
 
@@ -139,7 +98,7 @@ export function messageTable(name) {
         rows.replaceChildren();
         shown = 0;
       }
-      rows.append(...page.messages.flatMap((message) => messageRows(message, ++shown, actions)));
+      rows.append(...page.messages.flatMap((message) => messageRows(name, message, ++shown, actions)));
       next = page.next;
       more.hidden = next === "0";
       setText(note, shown ? "The oldest first. Looking takes nothing from consumers." : "The queue is empty.");

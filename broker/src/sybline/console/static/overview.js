@@ -2,15 +2,9 @@
 import { pathOf } from "./address.js";
 import { look } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
-import { bytes, count, h, isUsed, messages, rate, setText } from "./dom.js";
+import { bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
-
-const ADVICE = {
-  "no consumer": (q) => `No consumer fetches its ${messages(q.ready)}.`,
-  growing: (q) => `${count(q.ready)} wait; ${rate(q.in)} come in a second, ${rate(q.out)} go out.`,
-  "dead letters": (q) => `${messages(q.ready)} to look at, and then to move back or delete.`,
-};
 
 /** Say how a member is, in one line. */
 const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
@@ -53,13 +47,15 @@ export function overviewPage(main) {
     depth.draw([ready]);
     const needing = troubled ? `${count(troubled)} ${troubled === 1 ? "queue needs" : "queues need"} you` : "";
     setText(title, needing || (total ? "No queue needs you" : "There are no queues yet"));
-    if (!isUsed(todo)) todo.replaceChildren(...first.map(drawTrouble));
+    const others = troubled - first.length,
+      rest = others > 0 && h("li", h("a", { href: "queues?show=attention" }, `and ${count(others)} more`));
+    if (!isUsed(todo)) put(todo, first.map(drawTrouble), rest);
   }
 
   function drawTrouble(q) {
     const spark = sparkline();
     spark.draw(q.trend);
-    const advice = h("span", ADVICE[q.trouble](q));
+    const advice = h("span", q.troubles.map(({ text }) => text).join(" "));
     return h("li", h("a", { href: pathOf(q.name) }, h("b", q.name), h("span.warn", q.trouble), advice, spark.svg));
   }
 

@@ -2,24 +2,27 @@
 import { actionsOf } from "./actions.js";
 import { can, look } from "./api.js";
 import { depthChart, flowChart } from "./chart.js";
-import { age, button, count, h, icon, messages, put, rate, setText } from "./dom.js";
+import { age, button, bytes, count, h, icon, messages, put, rate, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { messageTable } from "./messages.js";
+import { consumerTable } from "./queue_consumers.js";
 
 const FACTS = {
   Ready: (shown) => count(shown.ready),
   Leased: (shown) => count(shown.leased),
   "In / s": (shown) => rate(shown.in),
   "Out / s": (shown) => rate(shown.out),
-  Consumers: (shown) => String(shown.consumers),
+  Size: (_, { counts }) => bytes(Number(counts.bytes)),
+  Rejected: (_, { totals }) => count(Object.values(totals.refused).reduce((sum, each) => sum + Number(each), 0)),
   Oldest: (shown) => age(shown.oldest_s),
+  "Oldest unacked": (_, { counts }) => age(Number(counts.oldest_unacked_ms) / 1000),
 };
 
 /** Say how a queue is set up, and how many messages are neither ready nor leased. */
 function describe({ limits, routing_keys: keys, dead_letter_queue: letters, counts }) {
   const last = `${letters ? `go to ${letters}` : "are deleted"} at attempt ${limits.deliveries}`;
   return [
-    `Holds ${count(Number(limits.messages))} messages at most`,
+    `Holds ${count(Number(limits.messages))} messages${Number(limits.bytes) ? ` and ${bytes(Number(limits.bytes))}` : ""} at most`,
     `failed ones ${limits.deliveries ? last : "come back"}`,
     `routing keys: ${keys.join(", ") || "none"}`,
     Number(counts.delayed) && `${messages(counts.delayed)} come back after a delay`,
@@ -33,8 +36,10 @@ export function queuePage(main, name) {
   const facts = Object.keys(FACTS).map((label) => [label, h("b", "–")]);
   const depth = depthChart("Ready messages"),
     flow = flowChart(),
-    waiting = messageTable(name);
+    waiting = messageTable(name),
+    consumers = consumerTable();
   const settings = h("p.soft"),
+    troubles = h("ul.card.troubles", { "aria-label": "Needs attention" }),
     actions = h("div.actions");
   let queue, origin;
   const act = actionsOf(name, () => ({ ...queue, origin }), waiting.begin);
@@ -53,14 +58,16 @@ export function queuePage(main, name) {
     );
   }
   main.append(
-    h("a.up", { href: "/queues" }, icon("back"), "Queues"),
+    h("a.up", { href: "queues" }, icon("back"), "Queues"),
     h("header.head", h("h1", { title: name }, name), actions),
     settings,
+    troubles,
     h(
       "dl.card.facts-row",
       facts.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
     ),
     h("div.charts", depth.figure, flow.figure),
+    consumers.section,
     waiting.section,
   );
   return watch(
@@ -71,7 +78,12 @@ export function queuePage(main, name) {
       ({ origin } = data.shown);
       if (isFirst) drawActions();
       setText(settings, describe(queue));
-      facts.forEach(([label, value]) => setText(value, FACTS[label](data.shown)));
+      facts.forEach(([label, value]) => setText(value, FACTS[label](data.shown, queue)));
+      put(
+        troubles,
+        data.shown.troubles.map(({ kind, text }) => h("li", h("span.warn", kind), text)),
+      );
+      consumers.draw(queue);
       depth.draw([data.ready]);
       flow.draw([data.ins, data.outs]);
     },

@@ -18,11 +18,17 @@ const COLUMNS = [
   ["consumers", "Consumers", "n wider"],
   ["oldest_s", "Oldest", "n wide"],
 ];
+const has =
+  (...kinds) =>
+  (q) =>
+    q.troubles.some(({ kind }) => kinds.includes(kind));
 const VIEWS = [
   ["All", () => true],
   ["Need attention", (q) => q.trouble],
-  ["No consumer", (q) => q.trouble === "no consumer"],
-  ["Growing", (q) => q.trouble === "growing"],
+  ["Full", has("full", "rejecting", "almost full")],
+  ["Old unacked", has("old unacked")],
+  ["No consumer", has("no consumer")],
+  ["Growing", has("growing")],
   ["Busy", (q) => q.in + q.out > 100],
   ["Dead letters", (q) => q.origin !== null],
   ["Empty", (q) => q.ready + q.leased + q.delayed === 0],
@@ -33,7 +39,7 @@ const signed = (n) => (n < 0 ? "−" : "+") + count(Math.abs(n));
 export function queuesPage(main) {
   let sort = "ready",
     down = true,
-    view = 0;
+    view = new URLSearchParams(location.search).get("show") === "attention" ? 1 : 0;
   let queues = new Map(); // by name
   let missing; // how many the console did not send yet
   let fitting = []; // in order
@@ -127,7 +133,7 @@ export function queuesPage(main) {
     setText(cells.leased, count(q.leased));
     setText(cells.consumers, q.origin === null ? String(q.consumers) : "–");
     setText(cells.oldest_s, age(q.oldest_s));
-    setText(note, q.trouble);
+    setText(note, q.troubles.map(({ kind }) => kind).join(", "));
     setText(moves, q.trouble ? "" : `${rate(q.in)} in · ${rate(q.out)} out`);
     row.classList.toggle("calm", !q.ready && !q.leased && !q.in);
     spark.draw(q.trend);
@@ -146,15 +152,16 @@ export function queuesPage(main) {
   function drawTotals(all) {
     const sum = (key) => all.reduce((total, q) => total + q[key], 0);
     const grown = all.reduce((total, q) => total + q.ready - q.trend[0], 0),
-      net = sum("in") - sum("out");
+      net = sum("in") - sum("out"),
+      hasRates = all.some((q) => q.in !== null);
     const why = Map.groupBy(
       all.filter((q) => q.trouble),
       (q) => q.trouble,
     );
     [
       [count(sum("ready")), `${signed(grown)} in the last minute`],
-      [short(sum("in")), `to ${count(all.filter((q) => q.in).length)} queues`],
-      [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"],
+      hasRates ? [short(sum("in")), `to ${count(all.filter((q) => q.in).length)} queues`] : ["–", ""],
+      hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"] : ["–", ""],
       [
         count([...why.values()].flat().length),
         [...why].map(([what, some]) => `${what}: ${some.length}`).join(" · ") || "nothing to do",

@@ -1,0 +1,37 @@
+"""The parts of `sybline queues show` that say how a queue is doing: its trouble, its rejections and its consumers."""
+
+from sybline.cli.tables import show_span, show_table
+from sybline.console.troubles import count_rejected, find_troubles
+from sybline.v1 import queues_pb2 as pb
+
+_KINDS = {pb.CONSUMER_KIND_STREAM: "stream", pb.CONSUMER_KIND_POLLING: "polling"}
+
+
+def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
+    """Return the rows, as label and value, about unacked messages, rejected publishes and trouble."""
+    counts, rows = queue.counts, []
+    if counts.oldest_unacked_ms:
+        rows.append(("oldest unacked", show_span(counts.oldest_unacked_ms)))
+    if rejected := count_rejected(queue):
+        last = f", the last {show_span(counts.last_rejected_ms_ago)} ago" if counts.last_rejected_ms_ago else ""
+        rows.append(("rejected publishes", f"{rejected:,} for lack of room{last}"))
+    return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_troubles(queue)]
+
+
+def consumer_lines(queue: pb.Queue) -> list[str]:
+    """Return an empty line and the table of the queue's consumers, or nothing if it has none."""
+    rows = [
+        (
+            each.username or "-",
+            each.address or "-",
+            each.member or "-",
+            _KINDS.get(each.kind, "-"),
+            f"{each.prefetch:,}" if each.kind else "-",
+            f"{each.unacked:,}",
+            show_span(each.oldest_unacked_ms) if each.unacked else "-",
+            each.session,
+        )
+        for each in queue.consumers
+    ]
+    columns = ("CONSUMER", "ADDRESS", "MEMBER", "KIND", "PREFETCH", "UNACKED", "OLDEST", "SESSION")
+    return ["", *show_table([columns, *rows])] if rows else []

@@ -1,0 +1,134 @@
+"""Works out how a browser reaches the console through proxies, and whether a request comes from its own pages.
+
+A proxy may rewrite the host, the port, the scheme and the path, and often does not say so. The pages therefore use only
+relative URLs, and send their own base URL with every call in the header `Sybline-Console`.
+"""
+
+import re
+import zlib
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Final, Literal, TypedDict
+from urllib.parse import urlsplit
+
+from starlette.datastructures import Headers
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from sybline.api.error_texts import quote
+from sybline.api.validation import invalid
+
+BASE_HEADER: Final = "Sybline-Console"
+_ROUTE: Final = re.compile(r"/(assets/[^/]+\.\w+|api/[^/]+|api/call/[^/]+/[^/]+)$")
+_COOKIE_PATH: Final = re.compile(r"/[!-:<-~]{0,1000}")  # printable ASCII without ";"
+
+
+class CookieAttributes(TypedDict):
+    """The arguments that setting and deleting the session cookie share."""
+
+    path: str
+    secure: bool
+    httponly: bool
+    samesite: Literal["strict"]
+
+
+@dataclass(frozen=True, slots=True)
+class SessionCookie:
+    """The session cookie of the console at one base URL."""
+
+    name: str
+    attributes: CookieAttributes
+
+
+def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
+    """Return the session cookie for the base URL that the browser uses.
+
+    Browsers send a cookie to all ports of a host and to all paths below its own. So port and path are part of the name;
+    otherwise a login at the console of one cluster would end the login at another one.
+
+    Raises:
+        CallError: The base URL is malformed.
+    """
+    scheme = _first(headers, "x-forwarded-proto") or "http"
+    base = headers.get(BASE_HEADER) or f"{scheme}://{headers.get('host', '')}/"
+    try:
+        url = urlsplit(base)
+        port = url.port
+    except ValueError as error:
+        raise invalid("request", f"the header {BASE_HEADER} or Host has no valid address: {{}}", base) from error
+    if not _COOKIE_PATH.fullmatch(url.path):
+        raise invalid("request", f"the header {BASE_HEADER} or Host has no valid path: {{}}", base)
+    is_secure, is_root = requires_https or url.scheme == "https", url.path == "/"
+    name = "sybline" if port is None else f"sybline-{port}"
+    if not is_root:
+        name += f"-{zlib.crc32(url.path.encode()):08x}"
+    if is_secure:
+        name = ("__Host-" if is_root else "__Secure-") + name  # Browsers allow `__Host-` only with the path "/".
+    return SessionCookie(name, CookieAttributes(path=url.path, secure=is_secure, httponly=True, samesite="strict"))
+
+
+def explain_plain_http(headers: Headers) -> str:
+    """Return why this browser would drop a cookie with the attribute Secure, or "" if it would keep it."""
+    base = headers.get(BASE_HEADER) or headers.get("origin", "")
+    found = re.match(r"http://(\[[^\]]*\]|[^:/]*)", base)
+    if found is None or _is_loopback(found[1].strip("[]")):  # Browsers trust loopback, as in `kubectl port-forward`.
+        return ""
+    return (
+        f"This console was started with --https, but this page was opened by plain HTTP ({quote(base)}), so the "
+        "browser would drop the session cookie. Open it by HTTPS, or start the console without --https."
+    )
+
+
+class SameOriginOnly:
+    """Middleware that rejects changes that a page of another origin requests (CSRF). SameSite is a second defence."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        app = self._app
+        if scope["method"] not in ("GET", "HEAD") and (why := _explain_cross_site(Headers(scope=scope))):
+            app = JSONResponse({"message": f"cross-site request rejected: {why}", "reason": "CROSS_SITE"}, 403)
+        await app(scope, receive, send)
+
+
+def _explain_cross_site(headers: Headers) -> str:
+    """Return which headers point to another origin, or "" if the sender is a page of the console or a program."""
+    site, origin = headers.get("sec-fetch-site", "none"), headers.get("origin")
+    if site not in ("same-origin", "none"):
+        return f"the header Sec-Fetch-Site is {quote(site)}"
+    if site == "same-origin" or origin is None:  # Browsers send Origin with every POST.
+        return ""
+    # Browsers send no Sec-Fetch-Site by plain HTTP. But a page of another origin can set neither our header nor
+    # X-Forwarded-Host without a CORS preflight, which the console never grants.
+    host, forwarded = headers.get("host", ""), _first(headers, "x-forwarded-host")
+    if headers.get(BASE_HEADER, "").startswith(f"{origin}/") or origin.partition("://")[2] in {host, forwarded} - {""}:
+        return ""
+    return (
+        f"the header Origin is {quote(origin)}, but Host is {quote(host)} and "
+        f"X-Forwarded-Host is {quote(forwarded) if forwarded else 'missing'}; a proxy must pass on the header "
+        f"{BASE_HEADER} or the browser's Host"
+    )
+
+
+class AnyPrefix:
+    """Middleware that removes whatever precedes `/api/…` and `/assets/…`, for proxies that keep their path prefix."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        found = _ROUTE.search(scope["path"])
+        await self._app({**scope, "path": found[0]} if found else scope, receive, send)
+
+
+def _first(headers: Headers, name: str) -> str:
+    """Return the value that the proxy nearest to the browser has set; further proxies append theirs."""
+    return headers.get(name, "").partition(",")[0].strip()
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost" or host.endswith(".localhost")

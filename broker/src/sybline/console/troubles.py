@@ -1,0 +1,111 @@
+"""Decides whether a queue needs attention, and why. The console, `sybline queues show` and `sybline top` all use it.
+
+The alerts of the Helm chart have the same thresholds.
+"""
+
+from collections.abc import Iterable, Iterator
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from sybline.queue_fill import fill_ratios
+from sybline.v1 import queues_pb2 as pb
+
+ALMOST_FULL: Final = 0.9  # of either limit
+REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
+UNACKED_S: Final = 60  # A consumer that holds a message for longer may hang.
+_BACKLOG_MIN: Final = 1_000  # ready messages; a smaller queue is not reported as growing
+_GROWTH_MIN: Final = 1.1  # times as many ready messages as a minute ago
+
+
+class TroubleKind(StrEnum):
+    """Why a queue needs attention. The most severe reason is first."""
+
+    FULL = "full"
+    REJECTING = "rejecting"
+    ALMOST_FULL = "almost full"
+    OLD_UNACKED = "old unacked"
+    NO_CONSUMER = "no consumer"
+    GROWING = "growing"
+    DEAD_LETTERS = "dead letters"
+
+
+_RANKS: Final = {kind: rank for rank, kind in enumerate(TroubleKind)}
+
+
+class Trouble(NamedTuple):
+    """One reason, and a sentence with its figures."""
+
+    kind: TroubleKind
+    text: str
+
+
+class Trend(NamedTuple):
+    """What only repeated samples of a queue show."""
+
+    ready_before: int  # about a minute ago
+    rate_in: float
+    rate_out: float
+    has_rejected: bool  # The counter rose within REJECTED_WITHIN_S. Older members do not report the time of that.
+
+
+def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
+    """Return all reasons why a queue needs attention, the most severe first.
+
+    Args:
+        queue: The queue as GetQueue or ListQueues returned it.
+        trend: Its recent history. Without one, growth is not detected.
+    """
+    return [*_capacity_troubles(queue, trend), *_consumer_troubles(queue, trend)]
+
+
+def severity(kinds: Iterable[TroubleKind]) -> int:
+    """Return a sort key that puts queues with the most severe trouble first, and those without any last."""
+    return min((_RANKS[kind] for kind in kinds), default=len(_RANKS))
+
+
+def count_messages(queue: pb.Queue) -> int:
+    """Return the messages in all states. This is the number that the queue's limit applies to."""
+    counts = queue.counts
+    return int(counts.ready + counts.leased + counts.delayed + counts.waiting)
+
+
+def count_rejected(queue: pb.Queue) -> int:
+    """Return how many published messages the queue has rejected for lack of room since it was created."""
+    return sum(queue.totals.refused.values())
+
+
+def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
+    limits, messages, size = queue.limits, count_messages(queue), queue.counts.bytes
+    ratios = fill_ratios(messages, limits.messages, size, limits.bytes)
+    fill = max(ratios.values(), default=0.0)
+    if ratios.get("bytes") == fill:
+        holds = f"It holds {size:,} of {limits.bytes:,} bytes."
+    else:
+        holds = f"It holds {messages:,} of {limits.messages:,} messages."
+    if fill >= 1:
+        yield Trouble(TroubleKind.FULL, holds)
+    if 0 < queue.counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
+        total = _messages(count_rejected(queue))
+        text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min ({total} since it was created)."
+        yield Trouble(TroubleKind.REJECTING, text)
+    if ALMOST_FULL <= fill < 1:
+        yield Trouble(TroubleKind.ALMOST_FULL, holds)
+
+
+def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
+    ready, unacked_ms = queue.counts.ready, queue.counts.oldest_unacked_ms
+    if unacked_ms >= UNACKED_S * 1000:
+        text = f"A message has been unacked for {unacked_ms // 60_000} min; its consumer may hang."
+        yield Trouble(TroubleKind.OLD_UNACKED, text)
+    if not ready:
+        return
+    if not queue.routing_keys:  # Only a dead-letter queue has none.
+        yield Trouble(TroubleKind.DEAD_LETTERS, f"{_messages(ready)} to inspect, and then to move back or delete.")
+    elif not queue.counts.consumers:
+        yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {_messages(ready)}.")
+    elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
+        yield Trouble(TroubleKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out.")
+
+
+def _messages(number: int) -> str:
+    return "1 message" if number == 1 else f"{number:,} messages"

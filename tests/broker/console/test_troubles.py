@@ -1,0 +1,57 @@
+"""The verdict on a queue."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sybline.console import troubles
+from sybline.console.troubles import Trend, find_troubles
+from sybline.v1 import queues_pb2 as pb
+
+ALERTS = Path(__file__).parents[3] / "charts/sybline-operator/files/alerts.yaml"
+
+
+def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, **counts: Any) -> pb.Queue:
+    limits = {"messages": most, "bytes": most_bytes}
+    return pb.Queue(routing_keys=list(keys), limits=limits, counts={"consumers": 1, **counts})
+
+
+@pytest.mark.parametrize(
+    ("given", "kinds"),
+    [
+        (queue(), []),
+        (queue(ready=80, leased=9, oldest_unacked_ms=59_999, last_rejected_ms_ago=300_001), []),
+        (queue(ready=90), ["almost full"]),
+        (queue(ready=25, leased=25, delayed=25, waiting=25), ["full"]),
+        (queue(delayed=101), ["full"]),
+        (queue(ready=3, bytes=810, most_bytes=1_000), ["full"]),
+        (queue(ready=30, bytes=900, most_bytes=1_000), ["almost full"]),
+        (queue(ready=3, bytes=750, most_bytes=1_000), []),
+        (queue(last_rejected_ms_ago=300_000), ["rejecting"]),
+        (queue(leased=1, oldest_unacked_ms=60_000), ["old unacked"]),
+        (queue(ready=100, consumers=0, last_rejected_ms_ago=1), ["full", "rejecting", "no consumer"]),
+        (queue(keys="", ready=100, consumers=0), ["full", "dead letters"]),
+    ],
+)
+def test_every_trouble_is_found_and_the_most_severe_is_first(given: pb.Queue, kinds: list[str]) -> None:
+    assert [each.kind for each in find_troubles(given)] == kinds
+
+
+def test_the_text_names_the_limit_that_is_reached() -> None:
+    assert find_troubles(queue(ready=100, bytes=100, most_bytes=1_000))[0].text == "It holds 100 of 100 messages."
+    assert find_troubles(queue(ready=3, bytes=810, most_bytes=1_000))[0].text == "It holds 810 of 1,000 bytes."
+
+
+@pytest.mark.parametrize(("before", "rate_out", "is_growing"), [(1_000, 5, True), (1_900, 5, False), (1_000, 9, False)])
+def test_a_queue_grows_while_more_comes_in_than_goes_out(before: int, rate_out: int, is_growing: bool) -> None:
+    found = find_troubles(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out, has_rejected=False))
+    assert [each.kind for each in found] == (["growing"] if is_growing else [])
+
+
+def test_the_alerts_have_the_same_thresholds() -> None:
+    expressions = dict(re.findall(r"alert: (\w+)\n +expr: (.*)", ALERTS.read_text()))
+    assert expressions["SyblineQueueAlmostFull"].endswith(f">= {troubles.ALMOST_FULL}")
+    assert expressions["SyblineMessageUnacked"].endswith(f">= {troubles.UNACKED_S}")
+    assert f"[{troubles.REJECTED_WITHIN_S // 60}m]" in expressions["SyblineQueueRejectsPublishes"]
