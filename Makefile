@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test clockless check fmt lint types imports proto proto-check lock unit lowest newest integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base clean
+.PHONY: help sync run test clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -109,6 +109,12 @@ newest: .venv-tools/.synced  ## tests with a newer Python, in build/newest (NEWE
 	.venv-tools/bin/uv pip install -q --python build/newest/bin/python -r requirements/dev.txt
 	.venv-tools/bin/uv pip install -q --python build/newest/bin/python --no-deps -e .
 	build/newest/bin/python -m pytest -n $$(($(WORKERS) + 1)) -m "not kubernetes" --durations=10 $(NEWEST_TESTS)
+
+test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Celery, in build/celery-suites (needs redis-server); ONLY="kombu tasks"
+	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
+	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
+	  -e '.[celery]' --group celery-suites
+	$(BIN)/python -m tests.celery_suites $(ONLY)
 
 # One worker more than there are cores, because these tests wait for processes. `test` does the same with quick tests.
 integration: sync  ## tests with real processes on loopback

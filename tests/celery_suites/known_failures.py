@@ -1,0 +1,34 @@
+"""A plugin of pytest for the suites of kombu and Celery: the tests that are left out or known to fail, and why."""
+
+import pytest
+
+# By a part of the test's id.
+LEFT_OUT = (
+    "test_worker.py::test_run_worker",  # connects to another host
+    "test_report_with_multiserver_result_backend",  # names other hosts
+)
+UNROUTABLE = "a persistent message that no queue wants raises an error, and is not dropped"
+FAILING = {
+    "test_exchanges::test_direct_routing_keys": UNROUTABLE,
+    "test_exchanges::test_publish_empty_exchange": UNROUTABLE,
+    "test_exchanges::test_topic": "topic exchanges do not support '*'",
+    "test_ttl::": "messages do not expire in their queue",
+    "test_priority::": "messages have no priorities",
+}
+SLOW = "times out on two cores, with Redis as the broker too"
+MAY_FAIL = {
+    "test_chain_to_a_chord_with_large_header": SLOW,
+    "test_large_group_pipeline": SLOW,
+    "fail_multiple_on_body_failure": SLOW,
+    "test_chord_header_id_duplicated": "publishes a property that JSON cannot hold; fails with Redis too",
+}
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    left_out = [item for item in items if any(part in item.nodeid for part in LEFT_OUT)]
+    config.hook.pytest_deselected(items=left_out)
+    items[:] = [item for item in items if item not in left_out]
+    for item in items:
+        for part, reason in (FAILING | MAY_FAIL).items():
+            if part in item.nodeid:
+                item.add_marker(pytest.mark.xfail(reason=reason, strict=part in FAILING))
