@@ -69,7 +69,7 @@ class Meter:
             gap_s=self._load.history.longest_gap_s(began_s, ended_s),
             confirmed=self._load.confirmed - confirmed,
             failed=self._load.failed_attempts - failed,
-            elections=None if None in (before, after) else after - before,
+            elections=_elections(before, after),
             writes=self._trail.take_writes() if self._trail else None,
         )
 
@@ -79,6 +79,11 @@ class Meter:
         if trust != self._load.trust:
             self._load.trust = trust
             self._load.move_to(await asyncio.to_thread(self._life.addresses))
+
+
+def _elections(before: int | None, after: int | None) -> int | None:
+    """Return how far the term rose; None: unknown, also after a restart of all members, which sets it to the clock."""
+    return None if before is None or after is None or after - before > 1_000 else after - before
 
 
 def highest_term(life: Life) -> int | None:

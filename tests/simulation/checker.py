@@ -48,6 +48,11 @@ class Checker:
         self._electorate: frozenset[int] = frozenset()
         self._knows: dict[int, int] = {}  # member -> up to where it knows what is committed
         self._asked_to_vote: set[int] = set()
+        # After a restore, the cluster's history is undecided until a leader commits. What it lacks then is abandoned.
+        self._is_undecided = False
+        self._abandoned: set[tuple[int, int]] = set()  # index and term
+        self._diverged: dict[int, tuple[int, int]] = {}  # member -> the last entry that it takes for committed
+        self.on_rewind: Callable[[int], None] = lambda index: None
         self.on_step: Callable[[str, int, int | None], None] = lambda step, member, changed: None
 
     # ------------------------------------------------------------------ the log
@@ -91,7 +96,8 @@ class Checker:
         A late winner of an earlier term may cut it from a member that has not heard of the later one: without that
         member, a majority has the entry.
         """
-        if self.committed.get(index) == term and self._committed_in[index] <= current_term:
+        is_committed = self.committed.get(index) == term and not self._is_undecided
+        if is_committed and self._committed_in[index] <= current_term:
             raise Violation("committed entry cut", f"member {member} cuts from {index} of term {term}")
         self.memberships.cut(member, index)
 
@@ -133,6 +139,41 @@ class Checker:
         """Return whether a payload that starts so was ever in a log."""
         return any(payload.startswith(start) for _, payload, _ in self._entries.values())
 
+    # ------------------------------------------------------------------ restored disks
+
+    def rolled_back(self, member: int, disk: DurableView) -> None:
+        """A member's disk is in an earlier state, and has forgotten votes."""
+        self.disks[member] = disk
+        self._votes[member].clear()
+
+    def restored(self) -> None:
+        """All members are stopped, and committed entries may be on no majority of their disks any more."""
+        self._is_undecided = True
+
+    def _decide(self, index: int) -> None:
+        """The first commit after a restore: the old history is certain to be kept only up to `index`."""
+        self._is_undecided = False
+        for at in range(index + 1, self.last_committed + 1):
+            self._abandoned.add((at, self.committed.pop(at)))
+        self.last_committed = index
+        self.memberships.committed = [held for held in self.memberships.committed if held.index <= index]
+        self.on_rewind(index)
+
+    def is_abandoned(self, index: int, term: int) -> bool:
+        """Return whether an entry was committed before a restore, and is not in the history that followed."""
+        return (index, term) in self._abandoned and self.committed.get(index) != term
+
+    def diverged(self, member: int, journal: Journal) -> None:
+        """A member may stop for a diverged log only if it has committed an entry that a restore has abandoned."""
+        entry = self._diverged[member] = (journal.committed, journal.term(journal.committed))
+        if member in self._leading or not (self._is_undecided or self.is_abandoned(*entry)):
+            raise Violation("stopped itself", f"member {member} has not diverged at {entry}")
+        self.totals["diverged"] += 1
+
+    def has_diverged(self, member: int) -> bool:
+        """Return whether a member has stopped because its history is not the one that the cluster went on with."""
+        return member in self._diverged and self.is_abandoned(*self._diverged[member])
+
     # ------------------------------------------------------------------ leaders and commits
 
     def leads(self, member: int, term: int, journal: Journal) -> None:
@@ -143,6 +184,8 @@ class Checker:
         if other != member:
             raise Violation("election safety", f"members {other} and {member} lead term {term}")
         self._check_electors(member, term)
+        if self._is_undecided:
+            return
         for index in range(journal.first, self.last_committed + 1):
             if self._committed_in[index] >= term:
                 continue  # a late winner may lack what a later term committed
@@ -181,6 +224,9 @@ class Checker:
         if index > journal.last:
             raise Violation("commit beyond the log", f"member {member}: {index} > {journal.last}")
         self._knows[member] = max(index, self._knows[member])
+        self._diverged.pop(member, None)  # a snapshot of the leader has replaced its history
+        if leads and self._is_undecided:
+            self._decide(after)
         is_news = index > self.last_committed
         for at in range(max(after + 1, journal.first), index + 1):
             term = journal.term(at)
@@ -204,7 +250,7 @@ class Checker:
         A majority of the voters in its leader's log at the moment of the commit: all later ones share a member with it.
         """
         index = self.last_committed
-        if not index:
+        if not index or self._is_undecided:
             return
         term = self.committed[index]
         copies = [member for member in self._electorate if self.disks[member].holds(index, term)]
@@ -227,7 +273,7 @@ class Checker:
         """An image is of committed entries and never older than the state it replaces."""
         if index < before:
             raise Violation("image goes back", f"member {member} from {before} to {index}")
-        if self.committed.get(index) != term:
+        if self.committed.get(index) != term and (before > 1 or not self.is_abandoned(index, term)):
             raise Violation("image of uncommitted", f"member {member}: {index} of term {term}")
         self._knows[member] = max(index, self._knows[member])
 

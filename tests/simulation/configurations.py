@@ -122,6 +122,22 @@ CONFIGURATIONS: dict[str, Configuration] = {
         rate=10.0,
         sync_s=0.08,
     ),
+    "rollback": Configuration(
+        faults=(
+            "snapshot",
+            "snapshot",
+            "snapshot",
+            "restore",
+            "restore",
+            "transfer",
+            "crash_leader",
+            "cut_off",
+            "stop",
+        ),
+        gap_s=0.25,
+        rate=20.0,
+        bounds={"APPEND_ENTRIES_MAX": 8, "INSTALL_CHUNK_BYTES": 700},
+    ),
     "reads": Configuration(
         faults=("pause", "pause", "pause", "jump", "cut_off_leader", "deaf_leader"),
         gap_s=0.5,

@@ -311,6 +311,12 @@ class SimulatedDisk:
         copy._root = self._root.durable_twin()
         return copy
 
+    def roll_back(self, snapshot: "SimulatedDisk") -> None:
+        """Replace the content by that of a `durable_copy`. No process may run."""
+        self._root = snapshot._root.durable_twin()
+        self.names_version += 1
+        self.bytes_version += 1
+
     def used(self) -> int:
         """Return the bytes taken by files that have a name."""
 

@@ -5,12 +5,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Protocol
 
-from tests.simulation.disk import UNLIMITED
+from tests.simulation.checker import Checker
+from tests.simulation.disk import UNLIMITED, SimulatedDisk
 from tests.simulation.events import Events
 from tests.simulation.host import Host
 from tests.simulation.network import Network
 
 DIRECTION = tuple[int, int]
+RESTORE_S = 60.0  # that pass on all clocks while disks are restored
 
 
 class Cluster(Protocol):
@@ -18,6 +20,7 @@ class Cluster(Protocol):
 
     events: Events
     network: Network
+    checker: Checker
     hosts: dict[int, Host]  # of the machines that exist now: they come and go
     totals: "Counter[str]"
 
@@ -30,6 +33,8 @@ class Faults:
         self._rng = rng
         self._lasts_s = lasts_s
         self.is_over = False
+        self._snapshots: dict[int, SimulatedDisk] = {}  # the latest one of each member's disk
+        self._is_restored = False
 
     def happen(self, name: str) -> None:
         """Let a fault begin."""
@@ -165,6 +170,29 @@ class Faults:
             disk.capacity = UNLIMITED
 
         self._later(self._lasting_s(), heal)
+
+    def snapshot(self) -> None:
+        """Copy one disk, as a volume snapshot does, once its member belongs to the cluster."""
+        host = self._any()
+        if host.is_up and host.journal.cluster_uid:
+            self._snapshots[host.member] = host.disk.durable_copy()
+
+    def restore(self) -> None:
+        """Once in a run: stop all machines, and roll back each disk that has a snapshot, to its own moment."""
+        hosts = self.cluster.hosts
+        if self._is_restored or 2 * len(self._snapshots) < len(hosts):
+            return
+        self._is_restored = True
+        self.cluster.totals["restores"] += 1
+        for host in hosts.values():
+            host.crash(power=True)
+            host.clock.jumped_s += RESTORE_S
+        self.cluster.checker.restored()
+        for member, snapshot in self._snapshots.items():
+            hosts[member].roll_back(snapshot)
+        if self._rng.random() < 0.7:
+            newest = max(hosts, key=lambda member: self.cluster.checker.disks[member].last())
+            self.block(self.cluster.network.isolate(newest))  # it comes back late, so the others go on without it
 
 
 KINDS: dict[str, Callable[[Faults], None]] = {

@@ -60,6 +60,12 @@ class History:
         if tag in self._refused:
             raise Violation("refused write applied", f"{tag.hex()} at {index}")
 
+    def rewind(self, index: int) -> None:
+        """Forget the commands after an index: a restore of older disks may have lost them."""
+        self._tags = {at: tag for at, tag in self._tags.items() if at <= index}
+        self.index_of = {tag: at for tag, at in self.index_of.items() if at <= index}
+        self.last_acknowledged = min(self.last_acknowledged, index)
+
     # ------------------------------------------------------------------ writes
 
     def proposes(self, tag: Tag, command: object = None) -> Write:

@@ -24,6 +24,7 @@ from sybline.membership.configuration import Configuration
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
+from sybline.replication.raft.divergence import Diverged
 from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
@@ -136,6 +137,11 @@ class Host:
         assert isinstance(journal, WatchedJournal)
         return journal
 
+    @property
+    def has_abandoned_checkpoint(self) -> bool:
+        """Return whether the process has started with a state that the cluster has left behind after a restore."""
+        return self._checker.is_abandoned(self.journal.checkpoint_index, self.journal.checkpoint_term)
+
     def running(self) -> tuple[WatchedNode, Application]:
         """Return what the process of this machine consists of."""
         assert self.node is not None
@@ -223,6 +229,12 @@ class Host:
             self._ended(power=power)
             self._start_later()
 
+    def roll_back(self, snapshot: SimulatedDisk) -> None:
+        """Cut the power, and restore the disk from a snapshot."""
+        self.crash(power=True)
+        self.disk.roll_back(snapshot)
+        self._checker.rolled_back(self.member, DurableView(self.disk, ROOT, Identity(CLUSTER, self.member)))
+
     def leave(self) -> None:
         """End the process and never start it again: the machine is gone, with its disk."""
         self._is_gone = True
@@ -259,6 +271,10 @@ class Host:
             self._checker.totals["crashes in file operations"] += 1
             self._checker.totals["power losses" if power else "crashes"] += 1
             self._ended(power=power)
+            self._start_later()
+        except Diverged:
+            self._checker.diverged(self.member, self.journal)
+            self._ended(power=False)
             self._start_later()
         except (FailStop, OSError) as error:
             if self.disk.errors == self._errors_before and not self._may_stop:

@@ -40,8 +40,8 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(
             Elections,
             "campaign",
-            "core.store_term(core.term + 1, core.member)",
-            "core.store_term(core.term + 1, None)",
+            "core.store_term(self._next_term(), core.member)",
+            "core.store_term(self._next_term(), None)",
         ),
     ),
     Mutation("the log is synced", off(SegmentWriter, "append", "self._file.sync()")),
@@ -58,8 +58,8 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(
             Follower,
             "on_chunk",
-            "core.send_when_synced(peer, self._chunk_reply(message, 0, c",
-            "core.post(peer, self._chunk_reply(message, 0, c",
+            "core.send_when_synced(peer, self._chunk_reply(message, 0, m",
+            "core.post(peer, self._chunk_reply(message, 0, m",
         ),
         ("snapshots", "everything", "late"),
     ),
@@ -79,7 +79,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation(
         "answers of an older term do not leave any more",
         off(RaftCore, "store_term", "self._outbox, self._awaiting_sync = [], []"),
-        ("slow-disks", "five-members", "elections"),
+        ("answer overtaken",),
     ),
     Mutation(
         "a cut lowers what the sync under way promises",
@@ -214,6 +214,17 @@ MUTATIONS: tuple[Mutation, ...] = (
         "chunks are taken in order only",
         (Edit(Follower, "_take_chunk", "message.offset == installation.received and message.data", "message.data"),),
         ("snapshots", "everything"),
+    ),
+    # --- restored disks (rule 10, ADR-0014)
+    Mutation(
+        "the first term after a restart comes from the clock",
+        off(Elections, "_next_term", "if self._may_have_forgotten and core.others:", "if False:"),
+        ("rollback",),
+    ),
+    Mutation(
+        "a follower compares appends with its committed entries",
+        off(Follower, "on_append", "divergence.check_append(core.journal, peer, message)"),
+        ("rollback",),
     ),
     # --- requests (P-9, ADR-0003)
     Mutation(

@@ -28,6 +28,8 @@ REPORTED = (
     "stopped for the disk",
     "checkpoints",
     "installs",
+    "restores",
+    "diverged",
     "cuts",
     "repeats",
     "changes made",

@@ -69,6 +69,21 @@ def late_answer() -> None:
     assert stage.nodes[1].commit_index == 4
 
 
+def answer_overtaken() -> None:
+    """A follower's answer waits for its sync while the next leader replaces the entries that it acknowledges."""
+    stage = Stage()
+    stage.lead(1, 3, 4)
+    stage.exchange(1, 2)
+    stage.propose(1, 2)
+    with mock.patch.object(stage.nodes[2], "flush"):  # its disk is slow
+        stage.deliver((1, 2), 1)
+        stage.lose()
+        stage.lead(3, 4, 5)
+        stage.deliver((3, 2), 2)  # the request for its vote, and the no-op
+    stage.nodes[2].tick()
+    assert stage.journal(2).durable == 1
+
+
 def image_behind_the_log() -> None:
     """While a member verifies an image, another leader gives it the whole log and counts it."""
     stage = _overtaken_image()
@@ -323,6 +338,7 @@ SCHEDULES: dict[str, Callable[[], None]] = {
     "pages durable": pages_durable,
     "figure 8": figure_8,
     "late answer": late_answer,
+    "answer overtaken": answer_overtaken,
     "image behind the log": image_behind_the_log,
     "image behind the state": image_behind_the_state,
     "two images": two_images,

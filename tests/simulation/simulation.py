@@ -84,6 +84,7 @@ class Simulation:
         self.faults = Faults(self, random.Random(f"{seed} faults"), configuration.lasts_s)
         ambush = Ambush(self.faults, random.Random(f"{seed} ambush"), configuration.ambush_rate)
         self.checker.on_step = ambush.step
+        self.checker.on_rewind = self.history.rewind
         self.administrator = Administrator(self, random.Random(f"{seed} administrator"), configuration.administration)
         self.network.on_carry = self._note
 
@@ -225,9 +226,11 @@ class Simulation:
         return self.history.last_acknowledged
 
     def _counted(self) -> list[Host]:
-        """Return the members of the newest configuration whose machines exist."""
+        """Return the members of the newest configuration whose machines exist, and whose logs have not diverged."""
         members = self.checker.memberships.latest.configuration.ids
-        return [self.hosts[member] for member in members if member in self.hosts]
+        return [
+            self.hosts[member] for member in members if member in self.hosts and not self.checker.has_diverged(member)
+        ]
 
     def _is_settled(self) -> bool:
         """Return whether all members are up, have handled what arrived and have applied the same."""

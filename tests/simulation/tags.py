@@ -129,7 +129,8 @@ class TagClients:
 
     def started(self, node: WatchedNode) -> None:
         self._node = node
-        self._check_restored()
+        if not self._host.has_abandoned_checkpoint:
+            self._check_restored()
 
     def stopped(self) -> None:
         for write in self._writes.values():

@@ -62,6 +62,7 @@ class Recovered:
     index: LogIndex
     terms: TermRuns
     tail_durable: int  # this part of the newest segment was certainly synced
+    committed: int  # the highest commit index in the log; 0: releases up to 0.2.0 stored none
     checkpoint: CheckpointFacts = NO_CHECKPOINT
     configurations: tuple[int, ...] = ()  # indexes of the CONFIGURATION entries in the log
     cold: tuple[ColdFile, ...] = ()
@@ -222,6 +223,7 @@ class _Replay:
         self._index = LogIndex([])
         self._terms = TermRuns(0, 0)
         self._term = 0  # of the last entry
+        self._committed = 0
         self._configurations: list[int] = []
         self._tail_end = 0
         self._promise = HEADER_BYTES  # the longest durable length that a record of the newest segment promises
@@ -269,6 +271,7 @@ class _Replay:
                 self._truncate(segment, index, term, offset)
             elif kind == BATCH and index <= offset:
                 self._promise = max(self._promise, index)
+                self._committed = max(self._committed, term)
             else:
                 raise CorruptData(segment.path, offset, "a record that makes no sense")
 
@@ -301,6 +304,7 @@ class _Replay:
         else:
             self._terms.truncate_from(index)
         self._index.truncate_from(index)
+        self._committed = min(self._committed, index - 1)  # an earlier release ignores it, and may have cut below it
         while self._configurations and self._configurations[-1] >= index:
             self._configurations.pop()
         self._term = term
@@ -314,7 +318,8 @@ class _Replay:
             raise CorruptData(
                 tail.path, self._tail_end, f"the file is cut off, it had been made {tail.header.allocated} bytes long"
             )
-        return Recovered(self._index, self._terms, self._promise, configurations=tuple(self._configurations))
+        configurations = tuple(self._configurations)
+        return Recovered(self._index, self._terms, self._promise, self._committed, configurations=configurations)
 
 
 def choose_cold(path: Path, names: Iterable[ColdName], needed: SegmentRanges) -> list[ColdName]:

@@ -88,6 +88,7 @@ class Journal(SegmentedLog):
             path=directory.generation(self._generation),
             index=recovered.index,
             terms=recovered.terms,
+            committed=recovered.committed,
             tail=tail,
         )
 
@@ -490,8 +491,9 @@ class Journal(SegmentedLog):
         self.checkpoints = self._checkpoints_of(verified.recovered)
         self.cold = self._cold_of(verified.recovered)
         path = self._directory.generation(self._generation)
-        self._use_generation(path, verified.recovered.index, verified.recovered.terms, verified.tail)
-        self.configuration_indexes = verified.recovered.configurations
+        recovered = verified.recovered
+        self._use_generation(path, recovered.index, recovered.terms, recovered.committed, verified.tail)
+        self.configuration_indexes = recovered.configurations
         self._free_space_for_reserve()
 
     def _free_space_for_reserve(self) -> None:
@@ -511,4 +513,4 @@ class Journal(SegmentedLog):
 
     def _cut_floor(self) -> int:
         job = self._checkpoint_job.index if self._checkpoint_job is not None else 0
-        return max(self.checkpoint_index, job, self.first - 1)
+        return max(self.checkpoint_index, job, self.first - 1, self._committed)

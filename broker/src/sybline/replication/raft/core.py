@@ -176,6 +176,11 @@ class RaftCore(LibraryNode):
             self.configurations.truncate_from(index)
             self._follow_configuration()
 
+    def set_commit(self, index: int) -> None:
+        """Set the commit index. The journal remembers it across restarts, so that a diverged log is detected."""
+        super().set_commit(index)
+        self.journal.note_committed(index)
+
     def start_at(self, index: int) -> None:
         """Note that the state was loaded from a checkpoint of `index`, so everything up to there is applied."""
         self.set_applied(index)

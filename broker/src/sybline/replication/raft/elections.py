@@ -31,6 +31,8 @@ class Elections:
         self._hurry_until_s = -math.inf  # the leader's connection closed: do not wait for time-outs
         self._is_told_removed = False
         self._wanted_until_s = -math.inf  # see `_is_wanted`
+        # Until this member leads or hears a leader, its disk may be a restored one that has forgotten terms.
+        self._may_have_forgotten = not core.journal.is_blank
         self._met: set[int] = set()  # first members that have accepted this one since it started
         self._must_meet = 0
         first = core.journal.first_configuration
@@ -171,7 +173,7 @@ class Elections:
         if core.leader is None:
             core.set_leader(peer)
         self._prevotes = None
-        self._is_told_removed = False
+        self._is_told_removed = self._may_have_forgotten = False
         self._leader_heard_s = now_s
         self._hurry_until_s = -math.inf
         self._postpone(now_s)
@@ -203,7 +205,7 @@ class Elections:
         core = self._core
         self._prevotes = None
         core.set_leader(None)
-        core.store_term(core.term + 1, core.member)
+        core.store_term(self._next_term(), core.member)
         self._plan_retry(core.now_s())
         self._allow_for_disk()
         core.set_role(CANDIDATE)
@@ -213,10 +215,17 @@ class Elections:
             core.post(peer, RequestVote(core.term, last, last_term, transfer))
         self._count_votes(now_s)
 
+    def _next_term(self) -> int:
+        core = self._core
+        if self._may_have_forgotten and core.others:
+            return rules.term_after_restart(core.term, wall_ms=core.clock.wall_ms())
+        return core.term + 1
+
     def _count_votes(self, now_s: float) -> None:
         core = self._core
         if core.role_number == CANDIDATE and core.is_quorum(self._votes):
             self._wanted_until_s = -math.inf  # one leadership is enough, because it gives the voters this member's log
+            self._may_have_forgotten = False
             core.set_leader(core.member)
             core.set_role(LEADER)
             self._leadership.begin(now_s)

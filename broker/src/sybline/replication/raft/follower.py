@@ -1,4 +1,4 @@
-"""Handles the leader's messages at a follower: takes entries, or an image of the state (rules 2, 3, 9)."""
+"""Handles the leader's messages at a follower: takes entries, or an image of the state (rules 2, 3, 9, 10)."""
 
 import errno
 import math
@@ -7,9 +7,8 @@ from collections.abc import Callable
 from msgspec import structs
 
 from sybline import limits
-from sybline.errors import FailStop
 from sybline.replication.interface import ReplicatedState
-from sybline.replication.raft import rules
+from sybline.replication.raft import divergence, rules
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.messages import NEWS_CAN_WAIT, Append, AppendReply, ImageChunk, ImageReply
@@ -58,6 +57,7 @@ class Follower:
             self._refuse_old_term(peer, message.round)
             return
         self._hear_leader(peer, message.term, now_s)
+        divergence.check_append(core.journal, peer, message)
         reply = self._take_entries(message)
         if message.is_silent and reply.ok:
             return
@@ -78,12 +78,13 @@ class Follower:
         core, journal = self._core, self._core.journal
         prev, commit = message.prev, core.commit_index
         self.leader_commit = max(self.leader_commit, message.commit)
-        if prev < commit:  # committed entries are the same in the leader's log
-            return self._accepted(message, commit)
+        if prev < commit:
+            # Beyond the message, claim only what the leader has committed: a diverged log must commit nothing.
+            return self._accepted(message, min(commit, max(prev + len(message.entries), message.commit)))
         if prev > journal.last:
             return self._rejected(message, journal.last + 1)
         if journal.term(prev) != message.prev_term:
-            hint = rules.conflict_hint(prev, commit=commit, start_of_term=journal.start_of_term)
+            hint = rules.conflict_hint(prev, commit=journal.committed, start_of_term=journal.start_of_term)
             return self._rejected(message, hint)
         new = self._cut_at_conflict(message.entries)
         if new:
@@ -109,8 +110,6 @@ class Follower:
             if entry.index > last:
                 return entries[at:]
             if journal.term(entry.index) != entry.term:
-                if entry.index <= core.commit_index:
-                    raise FailStop(f"the leader's entry {entry.index} differs from a committed one")
                 core.cut(entry.index)
                 return entries[at:]
         return ()
@@ -123,10 +122,11 @@ class Follower:
             self._refuse_old_term(peer, message.round)
             return None
         self._hear_leader(peer, message.term, now_s)
+        divergence.check_snapshot(core.journal, peer, message)
         self.leader_commit = max(self.leader_commit, message.index)  # an image has committed entries only
         if message.index <= core.commit_index:
             self._drop_installation()  # the state never goes back
-            core.send_when_synced(peer, self._chunk_reply(message, 0, core.commit_index))
+            core.send_when_synced(peer, self._chunk_reply(message, 0, message.index))
             return None
         try:
             is_time = now_s >= self._no_room_until_s
@@ -153,7 +153,7 @@ class Follower:
         has_replaced = self._take_over(image.installation)
         # The round may be one of an earlier leadership by now. Round 0 confirms no leadership.
         chunk = structs.replace(image.last_chunk, round=0)
-        self._core.send_when_synced(image.peer, self._chunk_reply(chunk, chunk.total, self._core.commit_index))
+        self._core.send_when_synced(image.peer, self._chunk_reply(chunk, chunk.total, chunk.index))
         return has_replaced
 
     def _chunk_reply(self, message: ImageChunk, offset: int, match: int) -> ImageReply:

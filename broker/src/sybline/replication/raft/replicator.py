@@ -10,6 +10,8 @@ from collections import deque
 from dataclasses import dataclass
 from enum import Enum
 
+import structlog
+
 from sybline import limits
 from sybline.replication.raft import rules
 from sybline.replication.raft.core import RaftCore
@@ -17,6 +19,8 @@ from sybline.replication.raft.messages import NEWS_CAN_WAIT, Append, AppendReply
 from sybline.replication.raft.quirks import LEADER
 from sybline.storage.image import Image
 from sybline.storage.journal import Entry
+
+log = structlog.get_logger(__name__)
 
 # Reads can begin a great many heartbeat rounds. The leader remembers the time of only so many in one election time-out,
 # but for several time-outs, because answers may take that long.
@@ -33,7 +37,7 @@ class Mode(Enum):
 
 
 class Progress:
-    """The leader's knowledge about one follower. `match` never falls while the same member leads."""
+    """The leader's knowledge about one follower. `match` falls only if the follower's disk was rolled back."""
 
     __slots__ = (
         "answered_s",
@@ -43,6 +47,7 @@ class Progress:
         "image",
         "in_flight",
         "in_flight_bytes",
+        "is_reported",
         "large_until_s",
         "match",
         "mode",
@@ -71,6 +76,7 @@ class Progress:
         self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
         self.in_flight_bytes = 0
         self.large_until_s = 0.0  # a large entry may be on its way until then
+        self.is_reported = False  # the log says that this follower claims entries that the leader does not have
 
     @property
     def has_room(self) -> bool:
@@ -377,7 +383,7 @@ class Replicator:
     # --- answers; `RaftNode.on_message` handles answers of a newer term ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> bool:
         """Note what a follower has on disk, and what to send next. Return whether it accepted the entries."""
-        progress = self._answering(peer, message.term, message.round)
+        progress = self._answering(peer, message.term, message.round, message.match)
         if progress is None:
             return False
         journal = self._core.journal
@@ -391,16 +397,19 @@ class Replicator:
                 progress.replicate(now_s)
             progress.next = max(progress.next, progress.match + 1)
         elif progress.mode is Mode.REPLICATE:
-            if message.prev > progress.match:
+            if message.prev >= progress.match:
                 progress.probe(now_s)
         elif progress.mode is Mode.PROBE and message.prev == progress.next - 1:
+            if message.prev <= progress.match and progress.match:  # it rejects an entry that it has acknowledged
+                log.warning("follower_rolled_back", member=peer, acknowledged=progress.match)
+                progress.match = 0
             next_index = rules.next_probe(hint=message.hint, prev=message.prev, match=progress.match)
             progress.probe(now_s, at=next_index)
         return message.ok
 
     def on_chunk_reply(self, peer: int, message: ImageReply, now_s: float) -> None:
         """Note how much of the image a follower has, and send the next chunk."""
-        progress = self._answering(peer, message.term, message.round)
+        progress = self._answering(peer, message.term, message.round, message.match)
         if progress is None:
             return
         progress.matched(message.match, now_s)
@@ -411,7 +420,7 @@ class Replicator:
             progress.probe(now_s)
         elif message.pause_ms:
             self._pause_image(progress, message.pause_ms, now_s)
-        elif message.image_id == image.image_id and message.offset != progress.offset:
+        elif message.image_id == image.image_id and progress.offset != message.offset <= image.total_bytes:
             progress.offset = message.offset
             progress.due_s = now_s + self._core.timing.retry_s
             self._send_chunk(peer, progress, now_s)
@@ -425,12 +434,19 @@ class Replicator:
             progress.close_image()
             progress.install(journal.open_image(), progress.paused_until_s)
 
-    def _answering(self, peer: int, term: int, round_: int) -> Progress | None:
+    def _answering(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
         """Return the progress of a follower whose answer counts, and note which heartbeat round it answered."""
         if self._core.role_number != LEADER or term != self._core.term:
             return None
         progress = self.progress.get(peer)
-        if progress is not None and round_ > progress.round:
+        if progress is None:
+            return None
+        if match > self._core.journal.last:  # a follower of release 0.2.0 or earlier whose log has diverged
+            if not progress.is_reported:
+                log.warning("follower_diverged", member=peer, claimed=match, last=self._core.journal.last)
+            progress.is_reported = True
+            return None
+        if round_ > progress.round:
             progress.round = round_
             began = (began_s for began, began_s in reversed(self._round_began_s) if began <= round_)
             progress.heard_s = max(progress.heard_s, next(began, -math.inf))

@@ -13,6 +13,15 @@ def is_up_to_date(*, last: int, last_term: int, own_last: int, own_last_term: in
     return (last_term, last) >= (own_last_term, own_last)
 
 
+def term_after_restart(term: int, *, wall_ms: int) -> int:
+    """Return a term that no leader has had, even if this disk was restored and has forgotten some (ADR-0014).
+
+    It is the wall clock, so it is also above the forgotten terms. If the clock is behind the term, the remainder still
+    makes a collision unlikely.
+    """
+    return wall_ms if wall_ms > term else term + 1 + wall_ms % 1000
+
+
 def reached_by_majority(reached: Iterable[Number], voters: int) -> Number:
     """Return the highest value that a majority has reached; `reached` has that of each voter that may count."""
     return sorted(reached, reverse=True)[quorums.needed(voters) - 1]

@@ -6,7 +6,7 @@ offset  bytes
 8       1       record kind: ENTRY, TRUNC, BATCH, or PACKED: an ENTRY whose payload is compressed, in cold files only
 9       1       entry kind: command, no-op, configuration
 10      8       ENTRY: log index; TRUNC: first index removed; BATCH: file length known durable when it was written
-18      8       ENTRY: term; TRUNC: term of the entry before
+18      8       ENTRY: term; TRUNC: term of the entry before; BATCH: the entries up to this index are committed
 26      …       payload
 
 Because of the seed, a record inside a client's message body is not valid, and neither is one that an earlier file left
@@ -90,14 +90,14 @@ def record_bytes(record: Record) -> int:
     return RECORD_BYTES + (len(record.payload) if isinstance(record, Entry) else 0)
 
 
-def encode_batch_mark(seed: int, durable: int) -> bytes:
-    """Return the record at the beginning of each write. It says how much of the file was durable then."""
-    return _encode_head(seed, BATCH, 0, durable, 0, b"")
+def encode_batch_mark(seed: int, durable: int, committed: int) -> bytes:
+    """Return the record at the beginning of each write: the durable length of the file then, and the commit index."""
+    return _encode_head(seed, BATCH, 0, durable, committed, b"")
 
 
-def encode_records(seed: int, durable: int, records: list[Record]) -> list[bytes]:
+def encode_records(seed: int, durable: int, committed: int, records: list[Record]) -> list[bytes]:
     """Return the bytes of one write in parts: large payloads are not copied."""
-    parts = [encode_batch_mark(seed, durable)]
+    parts = [encode_batch_mark(seed, durable, committed)]
     for record in records:
         if isinstance(record, Truncation):
             parts.append(_encode_head(seed, TRUNC, 0, record.index, record.term_before, b""))

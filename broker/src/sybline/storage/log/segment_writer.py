@@ -55,9 +55,9 @@ class SegmentWriter:
         """Return whether the next segment is allocated."""
         return self._reserve is not None
 
-    def mark_durable(self, tail: Segment) -> None:
+    def mark_durable(self, tail: Segment, committed: int) -> None:
         """Write to the tail that all of it is durable, if there is space for that."""
-        mark_durable(self._file, tail)
+        mark_durable(self._file, tail, committed)
 
     def append(self, offset: int, parts: Sequence[bytes], *, allocated: int) -> None:
         """Write after the valid bytes of the tail, and sync. `allocated`: the space that is reserved for the tail."""
@@ -176,13 +176,13 @@ def adopt_tail(files: Files, segment: Segment) -> File:
     return file
 
 
-def mark_durable(file: File, segment: Segment) -> int:
+def mark_durable(file: File, segment: Segment, committed: int = 0) -> int:
     """Write durably that all of the segment is durable, and return the size of that record; 0: there is no space.
 
     With this record, later damage can be told from an unfinished write. The log is valid without it, and the next write
     adds one.
     """
-    mark = encode_batch_mark(segment.header.seed, segment.length)
+    mark = encode_batch_mark(segment.header.seed, segment.length, committed)
     try:
         file.write_at(segment.length, [mark])
     except OSError as error:

@@ -43,6 +43,7 @@ class SyncBatch:
     offset: int  # of its first byte in the segment
     starts_segment: bool
     promise: int  # after this write the log is durable up to this entry; removing entries lowers it
+    committed: int  # only entries of earlier writes, because this one may be torn before it replaces uncommitted ones
     written: bool = False
     cancelled: bool = False  # another generation is in use now
 
@@ -59,6 +60,7 @@ class SegmentedLog(ABC):
         path: Path,
         index: LogIndex,
         terms: TermRuns,
+        committed: int,
         tail: File,
     ) -> None:
         """Use a verified generation in `path`. `tail` is its newest segment, open for writing."""
@@ -70,15 +72,16 @@ class SegmentedLog(ABC):
         self._write_lock = threading.Lock()  # `run_sync` locks it; a switch of generation waits
         self._failed = False
         self._closed = False
-        self._use_generation(path, index, terms, tail)
+        self._use_generation(path, index, terms, committed, tail)
 
-    def _use_generation(self, path: Path, index: LogIndex, terms: TermRuns, tail: File) -> None:
+    def _use_generation(self, path: Path, index: LogIndex, terms: TermRuns, committed: int, tail: File) -> None:
         """Use the files of a generation. Everything in it is durable."""
         self._path = path
         self._index = index
         self._terms = terms
         self._terms.drop_before(self.first)
         self._last = self._begun_last = self._durable = self._terms.last
+        self._committed = committed
         self._begun_term = self._terms.term(self._last)
         self._pending: list[Record] = []
         self._pending_bytes = 0
@@ -116,7 +119,7 @@ class SegmentedLog(ABC):
     def _close_log(self) -> None:
         """Mark the log as complete if all of it is durable, and close the files."""
         if not self._failed and self._batch is None and not self._pending:
-            self._writer.mark_durable(self._index.tail)
+            self._writer.mark_durable(self._index.tail, self._committed)
         self._writer.close()
         self._reader.close()
 
@@ -136,6 +139,15 @@ class SegmentedLog(ABC):
     def durable(self) -> int:
         """Return the highest index that is known to be durable."""
         return self._durable
+
+    @property
+    def committed(self) -> int:
+        """Return the highest index that is known to be committed. After a crash it may lack the last writes."""
+        return self._committed
+
+    def note_committed(self, index: int) -> None:
+        """Note that the entries up to `index` are committed. The next write stores this, at no extra cost."""
+        self._committed = max(self._committed, index)
 
     @property
     def has_pending(self) -> bool:
@@ -279,7 +291,7 @@ class SegmentedLog(ABC):
         """Remove the entries from `index` on, including those that are being written.
 
         Raises:
-            LogRangeError: the checkpoint contains an entry that would be removed.
+            LogRangeError: a committed entry would be removed.
         """
         if index > self._last:
             return
@@ -311,7 +323,7 @@ class SegmentedLog(ABC):
         starts = tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_reserve
         if starts:
             tail = self._next_segment()
-        batch = SyncBatch(records, tail, tail.length, starts, self._last)
+        batch = SyncBatch(records, tail, tail.length, starts, self._last, min(self._committed, self._durable))
         offset = tail.length + RECORD_BYTES
         for record in records:
             if isinstance(record, Entry):
@@ -358,7 +370,7 @@ class SegmentedLog(ABC):
 
     def _write(self, batch: SyncBatch) -> None:
         durable = HEADER_BYTES if batch.starts_segment else batch.offset
-        parts = encode_records(batch.segment.header.seed, durable, batch.records)
+        parts = encode_records(batch.segment.header.seed, durable, batch.committed, batch.records)
         if batch.starts_segment:
             self._writer.start_segment(batch.segment, parts)
         else:
