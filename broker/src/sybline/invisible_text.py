@@ -1,10 +1,22 @@
-"""Finds invisible causes of errors in YAML and JSON files, such as a tab, a no-break space or UTF-16. Pure."""
+"""Characters that a reader cannot see: explains them as causes of errors in files, and escapes them in output. Pure."""
 
+import re
 import unicodedata
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from typing import Final
 
 _NAMES: Final = {"\t": "tab", "\ufeff": "byte order mark"}  # Unicode names them in another way
+# What a terminal executes, and what reorders or breaks the text around it. Tab and line feed are not included.
+CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+
+
+def escape_controls(text: str, *, is_multiline: bool = False) -> str:
+    """Return text that is safe on a terminal: control and bidi characters are written as Python escapes.
+
+    With `is_multiline`, tabs and line feeds stay.
+    """
+    escaped = CONTROLS.sub(lambda found: ascii(found[0])[1:-1], text)
+    return escaped if is_multiline else escaped.replace("\n", "\\n").replace("\t", "\\t")
 
 
 def explain_encoding(content: bytes) -> str:

@@ -175,7 +175,7 @@ def test_what_is_not_json_is_refused_as_such(raw: str) -> None:
 
 
 def test_the_place_of_a_json_error_is_reported() -> None:
-    assert refusal('{"role":\n"narrow" x}').endswith("cannot be read at line 2 column 10")
+    assert refusal('{"role":\n"narrow" x}').endswith("cannot be read at line 2 column 10; expecting ',' delimiter")
     assert refusal('{"role":\u00a0"narrow"}').endswith(
         "column 9; there is a no-break space where JSON takes only a blank"
     )

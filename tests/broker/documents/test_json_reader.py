@@ -51,7 +51,7 @@ def test_valid_json_is_read_up_to_exactly_the_limit(value: Any, indent: Any, esc
         (b" \n", "not valid JSON: the text is empty"),
         (b'{\n"\xe9": 1}', "line 2: not UTF-8"),
         ("{}".encode("utf-16"), "not UTF-8, but UTF-16: save it as UTF-8"),
-        (b"[" * 200_000, "nested more than 64 levels deep"),
+        (b"[" * 200_000, "nested too deeply: more than 64 levels"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )

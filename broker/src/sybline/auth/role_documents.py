@@ -7,16 +7,16 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from sybline import limits
-from sybline.invisible_text import explain_space
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import parse_json
 from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, Action, is_pattern
 from sybline.state_machine.commands import Permission
 
 _ALLOW: Final = "allow"
 _DENY: Final = "deny"
-_BYTE_ORDER_MARK: Final = "\ufeff"  # some editors put it before the text
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _ACTIONS: Final = {action.value: action for action in Action}
 # Patterns of other products. As a name, such a text would deny nothing that its author meant to deny.
@@ -60,7 +60,7 @@ def parse_role_document(raw: str) -> RoleDocument:
     Raises:
         BadRoleDocument: the text is not a role document.
     """
-    document = _parse_json(raw.removeprefix(_BYTE_ORDER_MARK))
+    document = _parse_json(raw)
     name = _parse_name(document)
     found = document.values_of("actions")
     if not found:
@@ -113,23 +113,17 @@ class _Object(tuple[tuple[str, Any], ...]):
 
 def _parse_json(raw: str) -> _Object:
     try:
-        document = json.loads(raw, object_pairs_hook=_Object, parse_constant=_refuse_constant)
-    except json.JSONDecodeError as error:
-        space = explain_space(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON")
-        raise BadRoleDocument(
-            f"role is not valid JSON: cannot be read at line {{}} column {{}}{space}", error.lineno, error.colno
-        ) from error
-    except RecursionError as error:
-        raise BadRoleDocument("role is not valid JSON: nested too deeply") from error
-    except ValueError as error:  # Python converts only so many digits
-        raise BadRoleDocument("role is not valid JSON: a number is too long") from error
+        document = parse_json(raw.encode(errors="surrogatepass"), build_object=_Object)
+    except DocumentError as error:
+        # The reason quotes nothing from the text, because duplicate keys are allowed here.
+        reason = error.reason.removeprefix("not valid JSON: ")
+        if error.line is None or error.column is None:
+            raise BadRoleDocument(f"role is not valid JSON: {reason}") from error
+        template = f"role is not valid JSON: cannot be read at line {{}} column {{}}; {reason}"
+        raise BadRoleDocument(template, error.line, error.column) from error
     if not isinstance(document, _Object):
         raise BadRoleDocument("role is not valid JSON: must be an object")
     return document
-
-
-def _refuse_constant(constant: str) -> NoReturn:
-    raise BadRoleDocument("role is not valid JSON: {} is not a JSON value", constant)
 
 
 # --- names ---
@@ -140,7 +134,7 @@ def _parse_name(document: _Object) -> str:
     name: str = names[0]
     if len(name) <= 1:
         raise BadRoleDocument("role name must have length >1")
-    size = _utf8_bytes(name)
+    size = len(name.encode())
     if size > limits.ROLE_NAME_BYTES_MAX:
         most = limits.ROLE_NAME_BYTES_MAX
         raise BadRoleDocument("role name of {} bytes exceeds the limit of {} bytes", size, most)
@@ -152,14 +146,6 @@ def _parse_name(document: _Object) -> str:
         if other != name:
             raise BadRoleDocument("role name is given twice: {} and {}", name, other)
     return name
-
-
-def _utf8_bytes(text: str) -> int:
-    """Return the encoded size of a text. JSON can spell half a character, which cannot be encoded."""
-    try:
-        return len(text.encode())
-    except UnicodeEncodeError as error:
-        raise BadRoleDocument("role is not valid JSON: {} is not Unicode text", text) from error
 
 
 # --- permissions ---
@@ -190,7 +176,7 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
     if not separator:
         raise BadRoleDocument("invalid number of parts: {} of {} is not allow:<name> or deny:<name>", entry, action)
     entity = entity.strip()
-    size = _utf8_bytes(entity)
+    size = len(entity.encode())
     if not 1 <= size <= limits.QUEUE_NAME_BYTES_MAX:
         raise BadRoleDocument(
             "invalid entity length: {} has a name of {} bytes, allowed are 1 to {}",

@@ -13,14 +13,18 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import parse_json
 from sybline.white_space import trim
 
 PROFILE_VARIABLE: Final = "SYB_PROFILE"
 DEFAULT_PROFILE: Final = "default"
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _PATHS: Final = ("ca", "cert", "key")
+_FILE_BYTES_MAX: Final = 1 << 20
+_NOT_OURS: Final = "not a login that sybline wrote; remove the file and log in again"
 
 
 class BadProfile(Exception):
@@ -69,13 +73,18 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
         return None
     path = directory / f"{name}.json"
     try:
-        kept: dict[str, Any] = json.loads(path.read_bytes())
-        paths = {key: Path(kept[key]) for key in _PATHS if kept.get(key)}
-        return Profile(name, tuple(map(str, kept["servers"])), str(kept["user"]), str(kept["token"]), **paths)
+        with path.open("rb") as file:
+            kept = parse_json(file.read(_FILE_BYTES_MAX))
     except OSError:  # in a container, the home directory may be another user's
         return None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise BadProfile(f"{path}: not a login that sybline wrote; remove the file and log in again") from error
+    except DocumentError as error:
+        raise BadProfile(f"{path}: {_NOT_OURS} ({error})") from error
+    match kept:
+        case {"servers": [*servers], "user": str(user), "token": str(token)} if servers:
+            paths = {key: kept[key] for key in _PATHS if kept.get(key)}
+            if all(isinstance(each, str) for each in (*servers, *paths.values(), token)):
+                return Profile(name, tuple(servers), user, token, **{key: Path(each) for key, each in paths.items()})
+    raise BadProfile(f"{path}: {_NOT_OURS}")
 
 
 def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:

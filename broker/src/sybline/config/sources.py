@@ -11,13 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-import yaml
-from yaml.nodes import MappingNode, Node, ScalarNode
-
 from sybline import limits
 from sybline.config.problems import ConfigError, show, unknown
 from sybline.config.settings import KEYS, PREFIX, SECTIONS
-from sybline.invisible_text import explain_encoding, explain_space, explain_space_near
+from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
+from sybline.documents.yaml_reader import read_json_or_yaml
+from sybline.invisible_text import explain_space
 from sybline.white_space import trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
@@ -33,7 +32,7 @@ ALTERNATIVES: Final[Mapping[str, str]] = {
     "redis.sentinel_password": "redis.sentinel_password_file",
 }
 _IN_POD: Final = "KUBERNETES_SERVICE_HOST"  # in every container that Kubernetes starts; clients come by a Service there
-_NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
+_SHOWN_KEY_CHARACTERS_MAX: Final = 80
 _BY_VARIABLE: Final = {key.environment_name: path for path, key in KEYS.items()}
 # Variables that Kubernetes adds to every pod for each Service of its namespace, and Docker for each linked container.
 _LINKED_ADDRESS: Final = re.compile(r"(?:tcp|udp|sctp)://.*")
@@ -163,81 +162,71 @@ def read_content(path: Path) -> bytes:
 
 
 def read_yaml(path: Path, content: bytes) -> Reading:
-    """Return the keys in the content of a YAML file.
+    """Return the keys in the content of a YAML or JSON file.
 
     Raises:
-        ConfigError: it is no YAML.
+        ConfigError: it is neither.
     """
     try:
-        root = yaml.compose(content.decode(), Loader=yaml.BaseLoader)
-    except UnicodeDecodeError as error:
-        raise ConfigError((f"{path}: {explain_encoding(content)}",)) from error
-    except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark
-        space = explain_space_near(content, 0 if mark is None else mark.line)
-        raise ConfigError((f"{path}{_place(mark)}: not valid YAML{space}",)) from error
-    except (yaml.YAMLError, ValueError, OverflowError) as error:
-        raise ConfigError((f"{path}: not valid YAML",)) from error
-    except RecursionError as error:
-        raise ConfigError((f"{path}: nested too deeply",)) from error
+        document = read_json_or_yaml(content, path.name)
+    except DocumentError as error:
+        raise ConfigError((error.describe(path),)) from error
     reading = Reading()
-    if root is not None and not _is_null(root):
-        _TreeReader(reading, str(path), f"{{}} ({path} line {{}})".format).read(root)
+    if document.value is not None:
+        _TreeReader(reading, lambda key, at: f"{key} ({path} line {document.find_line(at)})").read(
+            document.value, str(path)
+        )
     return reading
 
 
 def read_tree(tree: Mapping[str, Any], under: str) -> Reading:
-    """Return the keys below `under` in a document, as if they were a YAML file of their own."""
+    """Return the keys below `under` in a document, as if they were a file of their own."""
     reading = Reading()
-    root = yaml.compose(yaml.safe_dump(dict(tree)), Loader=yaml.BaseLoader)
-    if root is not None:
-        _TreeReader(reading, under, lambda key, _line: f"{under}.{key}").read(root)
+    _TreeReader(reading, lambda key, _at: f"{under}.{key}").read(tree, under)
     return reading
 
 
-def _place(mark: yaml.Mark | None) -> str:
-    return "" if mark is None else f" line {mark.line + 1}, column {mark.column + 1}"
-
-
-def _is_null(node: Node) -> bool:
-    return isinstance(node, ScalarNode) and node.style is None and node.value in _NULLS
+def _as_text(value: object) -> str | None:
+    """Return a scalar as it is written; None: it is a group or a list."""
+    if isinstance(value, Mapping | list | tuple):
+        return None
+    if isinstance(value, bool):
+        return str(value).lower()
+    return "" if value is None else str(value)
 
 
 class _TreeReader:
-    """Walks the nodes of one document; only known keys are followed, so its size bounds the work."""
+    """Walks one document; only known keys are followed."""
 
-    def __init__(self, reading: Reading, whole: str, name_of: Callable[[str, int], str]) -> None:
-        """`whole` names the document in problems, `name_of` a key in a line of it."""
+    def __init__(self, reading: Reading, name_of: Callable[[str, KeyPath], str]) -> None:
+        """`name_of` names a key in problems, given its place in the document."""
         self._reading = reading
-        self._whole = whole
         self._name_of = name_of
 
-    def read(self, root: Node) -> None:
-        for name, node in self._entries(root, self._whole, "sections"):
-            if name in SECTIONS:
-                if not _is_null(node):
-                    self._read_section(name, node)
-            else:
-                self._take(name, node)
+    def read(self, root: object, whole: str) -> None:
+        for name, value in self._entries(root, whole, "sections"):
+            if name not in SECTIONS:
+                self._take((name,), value)
+            elif value is not None:
+                for key, inner in self._entries(value, self._name_of(name, (name,)), "keys"):
+                    self._take((name, key), inner)
 
-    def _read_section(self, section: str, node: Node) -> None:
-        for name, value in self._entries(node, self._name(section, node), "keys"):
-            self._take(f"{section}.{name}", value)
-
-    def _take(self, key: str, node: Node) -> None:
-        name, given = self._name(key, node), self._reading.given
+    def _take(self, path: tuple[str, ...], value: object) -> None:
+        key, given = ".".join(path), self._reading.given
         if key not in KEYS:
-            dot = "." in key
-            known = tuple(KEYS) if dot else (*SECTIONS, *KEYS)
-            self._reading.problems.append(unknown(name, key, known) + explain_space(key))
-        elif key in given:
+            known = tuple(KEYS) if "." in key else (*SECTIONS, *KEYS)
+            shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
+            name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
+            self._reading.problems.append(unknown(name, shown, known) + explain_space(key))
+            return
+        name, text = self._name_of(key, path), _as_text(value)
+        if key in given:
             self._reading.problems.append(f"{name}: given twice")
-        elif isinstance(node, ScalarNode):
-            if not _is_null(node):
-                self._reading.take(key, name, node.value)
+        elif text is not None:
+            self._reading.take(key, name, text)
         elif key == "member.peers":
-            addresses = dict(self._texts(node, name))
-            if isinstance(node, MappingNode):
+            addresses = dict(self._texts(value, name))
+            if isinstance(value, Mapping):
                 given[key] = Given(name, addresses)
             else:
                 self._reading.unusable.add(key)
@@ -245,30 +234,16 @@ class _TreeReader:
             self._reading.unusable.add(key)
             self._reading.problems.append(f"{name}: one value is expected; allowed: {KEYS[key].allowed}")
 
-    def _texts(self, node: Node, name: str) -> Iterator[tuple[str, str]]:
-        for member, value in self._entries(node, name, "members"):
-            if isinstance(value, ScalarNode):
-                yield member, trim(value.value)
+    def _texts(self, group: object, name: str) -> Iterator[tuple[str, str]]:
+        for member, value in self._entries(group, name, "members"):
+            if (text := _as_text(value)) is not None:
+                yield member, trim(text)
             else:
                 self._reading.problems.append(f"{name}: member {show(member)} needs one address")
 
-    def _entries(self, node: Node, name: str, kind: str) -> Iterator[tuple[str, Node]]:
-        """Yield keys and values; keys that are no text or come twice are problems."""
-        if not isinstance(node, MappingNode):
-            hint = explain_space(node.value) if isinstance(node, ScalarNode) else ""
+    def _entries(self, group: object, name: str, kind: str) -> Iterator[tuple[str, object]]:
+        if isinstance(group, Mapping):
+            yield from ((str(key), value) for key, value in group.items())
+        else:
+            hint = explain_space(group) if isinstance(group, str) else ""
             self._reading.problems.append(f"{name}: a group of {kind} is expected{hint}")
-            return
-        seen = set()
-        for key, value in node.value:
-            if not isinstance(key, ScalarNode):
-                self._reading.problems.append(f"{self._name('key', key)}: must be a text")
-            elif key.value in seen:
-                again = f"again in line {key.start_mark.line + 1}"
-                self._reading.problems.append(f"{name}: {show(key.value)} is given twice, {again}")
-            else:
-                seen.add(key.value)
-                yield key.value, value
-
-    def _name(self, key: str, node: Node) -> str:
-        printable = key if key.isprintable() and key.isascii() else ascii(key)
-        return self._name_of(printable, node.start_mark.line + 1)

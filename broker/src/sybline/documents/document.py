@@ -1,5 +1,6 @@
 """What the readers have in common: the parsed document, their error, and their limits."""
 
+import re
 from codecs import BOM_UTF8
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
@@ -61,3 +62,8 @@ def decode_text(raw: bytes) -> str:
 def quote_key(key: str) -> str:
     """Return a key for an error message: in quotes, shortened, and with unprintable characters escaped."""
     return repr(key if len(key) <= _QUOTED_CHARACTERS_MAX else key[:_QUOTED_CHARACTERS_MAX] + "...")
+
+
+def cut_unknown_key(key: str) -> str:
+    """Return an unknown key without the value that a typo has joined to it, as in `{password:secret}`."""
+    return re.sub(r"(?s)([:=\s])\s*\S.*", r"\1...", key)

@@ -41,6 +41,16 @@ class _NumberError(Exception):
     """Stops the parser. Its argument is the text of the number."""
 
 
+class _Float(float):
+    """A number whose `str` is as it was written, for a setting that is text: 1.10 is not 1.1 there."""
+
+    __slots__ = ("text",)
+    text: str
+
+    def __str__(self) -> str:
+        return self.text
+
+
 def parse_json(
     raw: bytes,
     *,
@@ -95,7 +105,7 @@ def _check_limits(raw: bytes, values_max: int) -> None:
     brackets = structure.translate(None, _NOT_BRACKETS)
     containers = brackets.count(b"[") + brackets.count(b"{")
     if max(accumulate(map(_DEPTH_STEPS.__getitem__, brackets[: 2 * values_max])), default=0) > DEPTH_MAX:
-        raise DocumentError(f"nested more than {DEPTH_MAX} levels deep")
+        raise DocumentError(f"nested too deeply: more than {DEPTH_MAX} levels")
     # Each value but the root follows a comma, or is the first one in its container.
     if 1 + structure.count(b",") + containers - structure.count(b"[]") - structure.count(b"{}") > values_max:
         raise too_many
@@ -110,7 +120,8 @@ def _build_dict(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _parse_float(text: str) -> float:
-    number = float(text)
+    number = _Float(text)
+    number.text = text
     if not math.isfinite(number):
         raise _NumberError(text)
     return number
@@ -135,9 +146,9 @@ _DECODER: Final = _build_decoder(_build_dict)
 def _explain_syntax(error: json.JSONDecodeError) -> DocumentError:
     if not error.doc.strip():
         return DocumentSyntaxError("not valid JSON: the text is empty")
-    problem = error.msg.removesuffix(" at").removesuffix(" starting")
-    space = explain_space(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON")
-    return DocumentSyntaxError(f"not valid JSON: {problem[0].lower()}{problem[1:]}{space}", error.lineno, error.colno)
+    space = explain_space(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON").removeprefix("; ")
+    problem = space or error.msg.removesuffix(" at").removesuffix(" starting")
+    return DocumentSyntaxError(f"not valid JSON: {problem[0].lower()}{problem[1:]}", error.lineno, error.colno)
 
 
 def _error_at(raw: bytes, offset: int, reason: str) -> DocumentError:

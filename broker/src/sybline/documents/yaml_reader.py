@@ -102,10 +102,10 @@ def _parse_events(text: str) -> Iterator[Any]:
             line = event.end_mark.line + 1
             yield event
     except yaml.MarkedYAMLError as error:
-        problem, mark = error.problem or "", error.problem_mark
+        problem = error.problem or ""
+        mark: Any = error.problem_mark
         if problem.startswith(("could not find expected ':'", "found unexpected end of stream")):
             mark = error.context_mark  # where the key or the quote begins
-        assert mark is not None
         hint = next((f"; {hint}" for start, hint in _HINTS.items() if problem.startswith(start)), "")
         hint = explain_space_near(text.encode(), mark.line) or hint
         raise DocumentSyntaxError(f"not valid YAML{hint}", mark.line + 1, mark.column + 1) from None
@@ -151,7 +151,7 @@ class _Builder:
         if isinstance(event, yaml.AliasEvent):
             return self._resolve_alias(event)
         if len(path) >= DEPTH_MAX and isinstance(event, yaml.CollectionStartEvent):
-            raise _error_at(event, f"nested more than {DEPTH_MAX} levels deep")
+            raise _error_at(event, f"nested too deeply: more than {DEPTH_MAX} levels")
         values, characters = self._values, self._characters
         self._count(event, 1)
         if event.tag not in _KNOWN_TAGS:
@@ -182,8 +182,8 @@ class _Builder:
         for event in self._take_items():
             key = self._build_key(event, path)
             if key in seen:
-                first = self._lines[*path, key]
-                raise _error_at(event, f"the key {quote_key(key)} is given twice, first in line {first}")
+                reason = f"the key {quote_key(key)} is given twice, again in line {event.start_mark.line + 1}"
+                raise DocumentError(reason, self._lines[*path, key])
             seen.add(key)
             value = self._build_entry(event, next(self._events), (*path, key))
             if key == _MERGE_KEY and getattr(event, "style", "") is None:
@@ -201,7 +201,7 @@ class _Builder:
         if key is None and isinstance(event, yaml.ScalarEvent) and event.value:
             key = event.value  # `null` as a name
         if not isinstance(key, str):
-            raise _error_at(event, "a key must be text")
+            raise _error_at(event, "a key must be a text")
         return str(key)
 
     def _build_scalar(self, event: Any) -> str | None:
@@ -220,7 +220,7 @@ class _Builder:
 
     def _resolve_alias(self, event: Any) -> Any:
         if event.anchor not in self._anchors:
-            raise _error_at(event, f"'*' starts an alias, and this one has no anchor before it; {_QUOTE_IT}")
+            raise _error_at(event, f"not valid YAML; '*' starts an alias, and this one has no anchor; {_QUOTE_IT}")
         value, values, characters = self._anchors[event.anchor]
         self._count(event, values)
         self._characters += characters
