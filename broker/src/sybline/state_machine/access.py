@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sybline.state_machine.accounts.outside import is_outside
-from sybline.state_machine.accounts.roles import PATTERNS_SINCE
+from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues.queue import Queue
@@ -16,6 +16,9 @@ from sybline.state_machine.replies import Reason, Refused
 from sybline.state_machine.state import State
 
 ROLE_PREFIX: Final = "role:"  # of an entry of an access list that names a role
+# Stands for a list without entries wherever empty means "no restriction". Members of every version understand it: it
+# admits only disabled users, and the role cannot be deleted.
+NOBODY: Final = ROLE_PREFIX + DENY
 _UNAUTHENTICATED: Final = Refused(Reason.UNAUTHENTICATED)
 
 
@@ -77,6 +80,11 @@ def may_produce(state: State, queue: Queue, user: str) -> bool:
 def may_consume(state: State, queue: Queue, user: str) -> bool:
     """Return whether the queue's access list lets the user fetch."""
     return queue.consumers is None or _is_listed(state, queue.consumers, user)
+
+
+def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
+    """Return one side of an access list, sorted, so that SetQueueAccess with it gives the same decisions."""
+    return () if entries is None else tuple(sorted(entries)) or (NOBODY,)
 
 
 def _is_listed(state: State, entries: frozenset[str], user: str) -> bool:

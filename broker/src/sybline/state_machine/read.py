@@ -177,7 +177,7 @@ class StateReads:
         found = self._state.queues.get(queue)
         if found is None:
             return None
-        return tuple(sorted(found.producers or ())), tuple(sorted(found.consumers or ()))
+        return access.list_entries(found.producers), access.list_entries(found.consumers)
 
     def may_consume(self, queue: str, user: str) -> bool:
         """Return whether the queue's access list lets the user fetch (A-5); False also for an unknown queue."""

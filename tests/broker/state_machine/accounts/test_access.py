@@ -250,7 +250,7 @@ def test_a_deleted_user_leaves_access_lists_and_they_do_not_open(replicas: Repli
     replicas.user("ann", "CONSUMER")
     replicas.apply(SetQueueAccess(replicas.root, "q", ("ann",), ("ann",)))
     replicas.apply(DeleteUser(replicas.root, "ann"))
-    assert replicas.machine.access_list("q") == ((), ())
+    assert replicas.machine.access_list("q") == (("role:DENY",), ("role:DENY",))
     for name in ("ann", "bob"):  # the new ann is another one (U-3)
         caller = replicas.user(name, "CONSUMER")
         assert reason_of(replicas.apply(Checkout(caller, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN

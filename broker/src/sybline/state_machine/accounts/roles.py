@@ -113,6 +113,7 @@ def check_permissions(permissions: tuple[Permission, ...]) -> None:
 
 # --- the built-in ones ---
 ROOT: Final = "ROOT"
+DENY: Final = "DENY"  # denies everything, whatever other roles allow: a user with it is disabled
 
 
 def _built_in(name: str, *, allowed: Sequence[Action] = (), denied: Sequence[Action] = ()) -> Role:
@@ -131,6 +132,6 @@ def built_in_roles() -> dict[str, Role]:
         _built_in("ADMIN", allowed=(Action.PURGE_QUEUE, Action.REDRIVE_QUEUE, *ADMIN_ACTIONS)),
         _built_in("PRODUCER", allowed=(Action.SUBMIT_MESSAGE, Action.SUBMIT_BATCHED_MESSAGES)),
         _built_in("CONSUMER", allowed=(Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)),
-        _built_in("DENY", denied=every),
+        _built_in(DENY, denied=every),
     )
     return {role.name: role for role in roles}
