@@ -77,15 +77,18 @@ def test_a_spec_from_which_no_member_could_start_is_refused_with_the_field(spec:
     ("file", "words"),
     [
         (None, "the ConfigMap queues does not exist"),
-        ("queues: {orders: {limit: 5}}", "definitions.yaml: queues: orders: 'limit' is unknown"),
-        ("queues: [", "definitions.yaml: while parsing"),
+        ("queues: {orders: {limit: 5}}", "definitions.yaml line 1: queues: orders: 'limit' is unknown"),
+        ("queues: [", "definitions.yaml line 1, column 10: not valid YAML"),
         (
             "users: {ann: {password_file: ann}}",
-            "definitions.yaml: users: ann: the ConfigMap and",
+            "definitions.yaml line 1: users: ann: the ConfigMap and",
         ),
         ("queues: {'a,b': {}}", "definitions.yaml: queue name must not contain ','"),
         ("roles: {clerk: {Fetch: {allow: ['*']}}}", "definitions.yaml: invalid field found: 'Fetch'"),
-        ("settings: {queues.lease_s: 9999}", "definitions.yaml: settings: queues.lease_s: '9999' is not allowed"),
+        (
+            "settings: {queues.lease_s: 9999}",
+            "definitions.yaml line 1: settings: queues.lease_s: '9999' is not allowed",
+        ),
     ],
 )
 def test_no_member_restarts_with_a_file_that_is_missing_or_wrong(founded: Kube, file: str | None, words: str) -> None:

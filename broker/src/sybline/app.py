@@ -32,8 +32,8 @@ from sybline.config.problems import ConfigError
 from sybline.config.settings import Settings
 from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
-from sybline.definitions.file import BadDefinitions
 from sybline.definitions.given_passwords import GivenPasswords
+from sybline.definitions.model import BadDefinitions
 from sybline.definitions.routes import definition_routes, describe_definitions
 from sybline.definitions.takeover import Takeover, load_definitions
 from sybline.errors import REMOVED, FailStop

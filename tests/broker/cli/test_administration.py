@@ -36,7 +36,8 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
     assert "come back; rejected ones go to orders-dlq" in (await typed("queues set-limits orders --deliveries 0"))[1]
     assert await typed("queues purge orders") == (
         2,
-        "sybline: Delete messages of queue orders? Without a terminal to ask, say so with --yes",
+        "sybline: Messages in the queue: 1, of which 0 are leased. "
+        "Delete messages of queue orders? Without a terminal to ask, say so with --yes",
     )
     assert await typed("queues purge orders --yes") == (0, "1 messages deleted")
     assert await typed("queues delete orders --yes") == (0, "queue orders is deleted")

@@ -1,7 +1,10 @@
 """`sybline definitions`: what a cluster is to have, in a file."""
 
 import asyncio
+import io
+import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -9,6 +12,7 @@ import yaml
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.passwords import DIGEST_BYTES, PEPPER_CHECK_BYTES, SALT_BYTES
 from sybline.cli.main import main
+from sybline.cli.member_client import MemberClient
 from sybline.state_machine.commands import PasswordHash
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
@@ -90,9 +94,9 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
         .replace("queues.lease_s: 60, ", "")
         .replace(", password_file: shop.txt", "")
     )
-    changes = "take the role PRODUCER from user shop\nlimits of queue orders"
+    changes = "take the role PRODUCER from user shop\nlimits of queue orders (messages: 500 -> 600)"
     assert await typed(f"definitions diff {file}") == (1, changes)
-    assert await typed(f"definitions apply {file} --delete") == (
+    assert await typed(f"definitions apply {file} --delete --yes") == (
         0,
         f"{changes}\ndelete queue returns\nreset queues.lease_s, so that the members' configuration counts",
     )
@@ -110,7 +114,7 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
             "give user shop the role waiter: role with name 'waiter' does not",
         ),
         ("users: {sybline: {roles: [ADMIN]}}", "take the role ROOT from user sybline: at least one user must keep"),
-        ("queues: {orders-dlq: {messages: 5}}", "create queue orders-dlq: failed to create new queue"),
+        ("queues: {new: {}, other: {routing_keys: ['*']}}", "create queue other: routingKey"),
         ("queues: {'a,b': {}}", "create queue a,b: queue name must not contain ','"),
         ("queues: {new: {consumers: [nobody]}}", "access list of queue new: no user has the name 'nobody'"),
     ],
@@ -160,14 +164,19 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
     [
         ("queues: {q: {size: 5}}", "queues: q: 'size' is unknown; known are routing_keys, messages"),
         ("queues: {q: {messages: many}}", "queues: q: messages: 'many' is not a whole number"),
-        ("queues: {q: {messages: -5}}", "queues: q: messages: -5 is not allowed; allowed: 0 to 4294967295"),
-        ("queues: {on: {}}", "queues: True is not text; put it in quotes"),
-        ("roles: {r: {Ack: {allow: [5]}}}", "roles: r: Ack: allow: 5 is not text; put it in quotes"),
+        ("queues: {q: {messages: -5}}", "queues: q: messages: -5 is not allowed; allowed: 1 to 4294967295"),
+        ("queues: {q: {messages: 0}}", "queues: q: messages: 0 is not allowed"),
+        ("queues:\n  q:\n    bytes: 12:30", "line 3: queues: q: bytes: '12:30' is not a whole number"),
+        ("queues: {q: {bytes: '5'}}", "'5' is not a whole number; remove the quotes"),
+        ('{"roles": {"r": {"Ack":\n{"allow": [5]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
+        ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
+        ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
+        ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
         ("queue: {}", "'queue' is unknown; known are queues, roles, users, settings"),
         ("settings: {queues.lease_s: 0}", "settings: queues.lease_s: '0' is not allowed; allowed: seconds from 0.1 to"),
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
         ("[1]", "must be a mapping"),
-        ("a: b: c", "mapping values are not allowed here"),
+        ("a: b: c", "line 1, column 5: not valid YAML"),
         ("queues:\n\ta: {}", "there is a tab where YAML takes only a blank"),
         ("queues:\n  a:\n    messages\u00a0: 5", "there is a no-break space where YAML takes only a blank"),
         ("users: {new: {roles: []}}", "user new is new and needs a password_file or a password_hash"),
@@ -178,3 +187,146 @@ async def test_what_is_wrong_in_a_file_is_named(typed: Typed, file: Path, conten
     file.write_text(content)
     status, said = await typed(f"definitions diff {file}")
     assert (status, text in said) == (2, True), said
+
+
+async def test_unquoted_scalars_mean_what_their_place_expects(typed: Typed, file: Path) -> None:
+    file.write_text("""
+queues:
+  no: &usual {messages: 0100000, bytes: 1_000, dead_letters: yes, routing_keys: [on, 010, 12:30, 2024-13-01]}
+  1.10: {<<: *usual, bytes: 0x10}
+settings: {queues.lease_s: 060}
+""")
+    assert (await typed(f"definitions apply {file}"))[0] == 0
+    exported = json.loads((await typed("definitions export --output json"))[1])
+    no = {
+        "routing_keys": ["010", "12:30", "2024-13-01", "on"],
+        "messages": 100_000,
+        "bytes": 1000,
+        "dead_letters": True,
+    }
+    assert exported["queues"] == {"no": no, "1.10": {**no, "bytes": 16}}
+    assert exported["settings"]["queues.lease_s"] == 60
+
+
+async def test_json_from_standard_input_is_applied(api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+    content = json.dumps({"queues": {"alerts-🔥": {}}}, indent="\t").encode("utf-8-sig")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
+    assert await typed("definitions apply -") == (0, "create queue alerts-🔥")
+    assert "standard input: is empty" in (await typed("definitions apply - --delete --yes"))[1]
+    assert api.log.machine.queue_names() == ["alerts-🔥"]
+
+
+# --- deletions ---
+@pytest.mark.parametrize("content", ["", "# to come\n", "---\n", "null", "[]", "false", "0", "''", "{}", "queues:\n"])
+async def test_a_file_without_content_is_rejected(typed: Typed, file: Path, content: str) -> None:
+    await typed(f"definitions apply {file}")
+    before = await typed("definitions export")
+    file.write_text(content)
+    for command in (f"diff {file}", f"apply {file} --delete --yes"):
+        assert (await typed(f"definitions {command}"))[0] == 2
+    assert await typed("definitions export") == before
+
+
+async def test_nothing_is_deleted_in_a_section_that_is_left_out_or_blank(typed: Typed, file: Path) -> None:
+    await typed(f"definitions apply {file}")
+    file.write_text("queues: {orders: {dead_letters: true}}\nusers:\n")
+    status, said = await typed(f"definitions apply {file} --delete --yes")
+    assert (status, [line for line in said.splitlines() if line.startswith(("delete", "reset"))]) == (
+        0,
+        ["delete queue returns"],
+    )
+    assert said.endswith("leaves out or leaves blank: roles, users, settings")
+
+
+async def test_deletions_are_shown_and_need_a_confirmation(
+    api: Api, typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await typed(f"definitions apply {file}")
+    await typed("publish returns one two")
+    before = await typed("definitions export")
+    file.write_text("queues: {new: {}}\nusers: {}\nroles: {}")
+    deletions = ["queue orders", "queue orders-dlq", "queue returns (with 2 messages)", "user shop", "role clerk"]
+    shown = "".join(f"  delete {each}\n" for each in deletions)
+    status, said = await typed(f"definitions apply {file} --delete")
+    assert (status, shown in said, "--yes" in said) == (2, True, True), said
+
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("builtins.input", lambda question: "n" if shown in question else "y")
+    assert await typed(f"definitions apply {file} --delete") == (1, "nothing was done")
+    assert await typed("definitions export") == before
+
+    loop = asyncio.get_running_loop()
+
+    def agree_after_a_change(_question: str) -> str:
+        asyncio.run_coroutine_threadsafe(api.add_user("ann"), loop).result()
+        return "y"
+
+    monkeypatch.setattr("builtins.input", agree_after_a_change)
+    status, said = await typed(f"definitions apply {file} --delete")
+    assert (status, said.endswith("would also delete user ann; nothing was changed")) == (1, True), said
+
+    monkeypatch.setattr("builtins.input", lambda _: "y")
+    assert (await typed(f"definitions apply {file} --delete"))[0] == 0
+    assert api.log.machine.queue_names() == ["new"]
+    monkeypatch.setattr("sys.stdin.isatty", lambda: False)
+    assert (await typed(f"definitions apply {file} --delete"))[0] == 0, "there is nothing to confirm"
+
+
+# --- restrictions ---
+async def test_a_diff_has_old_and_new_values(typed: Typed, file: Path) -> None:
+    await typed(f"definitions apply {file}")
+    file.write_text(
+        FILE.replace("deliveries: 3, ", "bytes: 7, ")
+        .replace("producers: [shop]", "consumers: [shop]")
+        .replace("deny: [orders-secret]", "deny: [b, a]")
+    )
+    assert (await typed(f"definitions diff {file}"))[1].splitlines()[:3] == [
+        "replace role clerk (GetMessages deny: [orders-secret] -> [a, b])",
+        "access list of queue orders (producers: [shop] -> unrestricted; consumers: unrestricted -> [shop])",
+        "limits of queue orders (bytes: 1073741824 -> 7; deliveries: 3 -> none)",
+    ]
+
+
+async def test_a_disabled_user_is_enabled_only_by_a_file_that_says_so(api: Api, typed: Typed, file: Path) -> None:
+    await typed(f"definitions apply {file}")
+    await typed("users disable shop --yes")
+    status, said = await typed(f"definitions apply {file} --delete")
+    assert (status, said.splitlines()[0], "user shop stays disabled" in said) == (0, "nothing to change", True)
+    for value, change in (("false", "enable user shop"), ("true", "disable user shop")):
+        file.write_text(f"users: {{shop: {{roles: [PRODUCER, clerk], disabled: {value}}}}}")
+        assert await typed(f"definitions apply {file}") == (0, change)
+        assert ("DENY" in api.log.machine.roles_of("shop")) == (value == "true")
+
+
+async def test_a_new_dead_letter_queue_gets_the_consumers_of_its_queue_and_an_old_one_keeps_its_own(
+    api: Api, typed: Typed, file: Path
+) -> None:
+    await api.add_user("ann")
+    await api.add_user("bob")
+    file.write_text("queues: {pay: {dead_letters: true, consumers: [ann]}}")
+    await typed(f"definitions apply {file}")
+    assert api.log.machine.access_list("pay-dlq") == ((), ("ann",))
+    await typed("queues allow pay-dlq --consume bob")
+    await typed("queues set-limits pay-dlq --messages 7")
+    assert await typed(f"definitions apply {file}") == (0, "nothing to change")
+
+
+async def test_an_empty_access_list_gets_a_warning(typed: Typed, file: Path) -> None:
+    file.write_text("queues: {pay: {consumers: []}}")
+    assert "`consumers: []` is no restriction" in (await typed(f"definitions diff {file}"))[1]
+
+
+# --- time ---
+async def test_each_change_has_its_own_timeout(typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    call, left_s = MemberClient.call_until_known, []
+
+    async def slow_call(client: MemberClient, *arguments: Any, **options: Any) -> Any:
+        left_s.append(client.left_s)
+        response = await call(client, *arguments, **options)
+        client._ends_s -= 100  # as if it had taken all the time that there was
+        return response
+
+    monkeypatch.setattr(MemberClient, "call_until_known", slow_call)
+    file.write_text("queues: {a: , b: , c: }")
+    assert (await typed(f"definitions apply {file} --timeout 100"))[0] == 0
+    assert [each > 50 for each in left_s] == [True] * 3

@@ -7,7 +7,7 @@ import pytest
 
 from sybline.cli.main import main
 from sybline.definitions import takeover
-from sybline.definitions.file import BadDefinitions
+from sybline.definitions.model import BadDefinitions
 from sybline.definitions.takeover import load_definitions
 
 GOOD = "queues: {orders: {dead_letters: true}}\nroles: {clerk: {GetMessages: {allow: ['orders*']}}}"
@@ -29,7 +29,8 @@ def file(tmp_path: Path) -> Path:
         ("users: {shop: {password_hash: secret}}", "password hash must have the form $scrypt$"),
         ("users: {shop: {password_file: none.txt}}", "users: shop: "),
         ("users: {shop: {password_file: empty}}", "empty"),
-        ("queues: {2024-13-01: {}}", "month must be in 1..12"),  # YAML takes it for a date
+        ("queues: {}\nqueues: {}", "the key 'queues' is given twice, again in line 2"),
+        ("false", "must be a mapping"),
         ("settings: {queues.lease_s: 9999}", "'9999' is not allowed; allowed: seconds from 0.1 to 3600"),
     ],
 )
@@ -37,7 +38,7 @@ def test_what_no_cluster_could_have_is_refused_with_its_place(file: Path, conten
     file.write_text(content)
     with pytest.raises(BadDefinitions) as refused:
         load_definitions(file)
-    assert str(refused.value).startswith(f"{file}: ")
+    assert str(refused.value).startswith((f"{file}: ", f"{file} line 1: "))
     assert text in str(refused.value)
 
 
@@ -47,6 +48,13 @@ def test_a_good_file_is_known_by_its_content(file: Path) -> None:
     assert loaded is not None
     assert loaded.sha256 == hashlib.sha256(GOOD.encode()).hexdigest()
     assert load_definitions(None) is None
+
+
+def test_a_member_starts_with_a_placeholder_file_because_it_deletes_nothing(file: Path) -> None:
+    file.write_text("# no queues yet\n")
+    loaded = load_definitions(file)
+    assert loaded is not None
+    assert not loaded.wanted.sections
 
 
 def test_a_file_that_changes_while_it_is_read_is_applied_with_the_next_start(
@@ -69,4 +77,4 @@ def test_config_check_judges_the_file_as_a_start_does(
     assert main(["config", "check"]) == 0
     file.write_text("queue: {}")
     assert main(["config", "check"]) == 2
-    assert f"{file}: 'queue' is unknown; known are queues, roles, users, settings" in capsys.readouterr().err
+    assert f"{file} line 1: 'queue' is unknown; known are queues, roles, users, settings" in capsys.readouterr().err

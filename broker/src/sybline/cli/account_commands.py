@@ -14,6 +14,7 @@ from sybline.v1 import admin_pb2, mq_pb2
 
 _PUBLISHING: Final = ("SubmitMessage", "SubmitBatchedMessages")
 _CONSUMING: Final = ("GetMessages", "Ack", "BatchAck")
+_OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
 _NOTHING: Final = "DENY"  # the role that forbids everything, whatever other roles allow
 _OWN_ROLE: Final = "user."  # and the name of the user: the role with what --producer and --consumer allow it
 
@@ -75,6 +76,7 @@ async def _allow(client: MemberClient, arguments: Namespace, role: pb.Role | Non
         for action in actions if entities else ():
             right = rights.setdefault(action, pb.Right(action=action))
             right.allow.extend(entity for entity in entities if entity not in right.allow)
+    rights.setdefault(_OWN_PASSWORD, pb.Right(action=_OWN_PASSWORD, allow=["*"]))
     await client.call_until_known("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
     return name
 
@@ -167,10 +169,9 @@ async def put_role(client: MemberClient, arguments: Namespace) -> Shown:
     """Create a role, or replace what it allows."""
     rights: dict[str, pb.Right] = {}
     for verdict in ("allow", "deny"):
-        for entry in getattr(arguments, verdict):
-            action, _, entity = entry.partition(":")
+        for action, entity in getattr(arguments, verdict):
             right = rights.setdefault(action, pb.Right(action=action))
-            getattr(right, verdict).append(entity or "*")
+            getattr(right, verdict).append(entity)
     request = pb.PutRoleRequest(name=arguments.name, rights=rights.values())
     answer = await client.call_until_known("Accounts.PutRole", request)
     return Shown(answer, f"role {arguments.name}: {_describe(request.rights)}")

@@ -8,19 +8,21 @@ import argparse
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sybline.cli.client_command import add_client_arguments, run_client
 from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.parsers import add_command
 from sybline.cli.results import OUTPUTS, Shown, add_output_arguments, describe_stop, show_result
 from sybline.client.access import Access
+from sybline.invisible_text import escape_controls
 
 if TYPE_CHECKING:
     from sybline.cli.member_client import MemberClient
 
 _TIMEOUT_S: Final = 30.0
 
+T = TypeVar("T")
 Work = Callable[["MemberClient", argparse.Namespace], Awaitable[Shown]]
 
 
@@ -33,21 +35,27 @@ def add_action(
     name: str = "",
     may_watch: bool = False,
     outputs: Sequence[str] = OUTPUTS,
+    has_steps: bool = False,
 ) -> Any:
     """Add one command, whose work is `COMMANDS[action]` of `module`, and return its parser. `name`: if not `action`.
 
-    Every `list` can be watched, and other commands with `may_watch`.
+    Every `list` can be watched, and other commands with `may_watch`. A command that `has_steps` extends its
+    time by --timeout before each of them.
     """
     name = name or action
     parser = add_command(actions, name, text)
     add_output_arguments(parser, may_watch=may_watch or name == "list", outputs=outputs)
-    add_client_arguments(parser, timeout_s=_TIMEOUT_S)
+    add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
     parser.set_defaults(run=_run, module=module, action=action, confirm="", prepare=None)
     return parser
 
 
 def ask_first(parser: Any, question: str) -> None:
-    """Let the command ask this before it does anything. `{…}` in it stands for an argument."""
+    """Let the command ask this before it does anything. `{…}` in it stands for an argument.
+
+    If the command's module has `PREVIEWS[action]`, that describes what would be destroyed, and precedes the question.
+    A preview that returns None has found nothing to ask about.
+    """
     parser.add_argument("--yes", action="store_true", help="do not ask")
     parser.set_defaults(confirm=question)
 
@@ -60,23 +68,35 @@ def _run(arguments: argparse.Namespace) -> int:
 def _work(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.stopping import run_until_stopped
 
-    if arguments.confirm and not arguments.yes and not _is_confirmed(arguments.confirm.format(**vars(arguments))):
-        print("nothing was done", file=sys.stderr)
-        return 1
-    if arguments.prepare is not None:  # questions at the terminal, which would block the loop
+    # Questions at the terminal are asked between runs of the event loop, because they would block it.
+    if arguments.prepare is not None:
         arguments.prepare(arguments)
-    return run_until_stopped(_call(import_module(arguments.module), arguments, access))
+    module = import_module(arguments.module)
+    if arguments.confirm and not arguments.yes:
+        preview = getattr(module, "PREVIEWS", {}).get(arguments.action)
+        shown = "" if preview is None else run_until_stopped(_connect(arguments, access, preview))
+        if shown is not None and not _is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
+            print("nothing was done", file=sys.stderr)
+            return 1
+    work: Work = module.COMMANDS[arguments.action]
+    return run_until_stopped(
+        _connect(arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments)))
+    )
 
 
 def _is_confirmed(question: str) -> bool:
     if not sys.stdin or not sys.stdin.isatty():
         raise NoCredentials(f"{question} Without a terminal to ask, say so with --yes")
-    return input(f"{question} [y/N] ").strip().lower() in ("y", "yes")
+    try:
+        return input(f"{escape_controls(question, is_multiline=True)} [y/N] ").strip().lower() in ("y", "yes")
+    except EOFError:
+        return False
 
 
-async def _call(module: Any, arguments: argparse.Namespace, access: Access) -> int:
+async def _connect(
+    arguments: argparse.Namespace, access: Access, work: Callable[["MemberClient", argparse.Namespace], Awaitable[T]]
+) -> T:
     from sybline.cli.member_client import connected
 
-    work: Work = module.COMMANDS[arguments.action]
     async with connected(access.for_administration(), timeout_s=arguments.timeout) as client:
-        return await show_result(client, arguments, lambda: work(client, arguments))
+        return await work(client, arguments)

@@ -2,7 +2,9 @@
 
 import argparse
 import os
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Final
 
 from sybline.white_space import trim
@@ -10,6 +12,22 @@ from sybline.white_space import trim
 _DAY_S: Final = 86_400
 _DIGITS_MAX: Final = 20
 _FIELD_MAX: Final = (1 << 64) - 1  # the largest number in a call
+_HIDDEN: Final = "***"
+_SECRET_OPTION: Final = re.compile(r"(?i)-p|--?[\w-]*(pass(word|wd)?|token|secret|pepper)")
+_SECRET_IN_WORD: Final = re.compile(
+    r"(?is)(?:password|token|secret|pepper)[=:\s]+(.+)"  # --password=…
+    r"|^(?:[^/]*//)?[^:/]*:(.+)@"  # sybline://user:…@host
+)
+
+
+def hide_secrets(message: str, words: Sequence[str]) -> str:
+    """Return an error about a command line without the passwords that were typed in it, where no option takes one."""
+    secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]
+    secrets += [found[1] or found[2] for word in words if (found := _SECRET_IN_WORD.search(word))]
+    for secret in filter(None, secrets):
+        for spelling in (secret, repr(secret)[1:-1], ascii(secret)[1:-1]):
+            message = re.sub(rf"(?<![\w-]){re.escape(spelling)}(?![\w-])", _HIDDEN, message)
+    return message
 
 
 def check_text(text: str) -> str:

@@ -10,20 +10,24 @@ from sybline.cli.argument_values import seconds
 from sybline.cli.connection_arguments import NoCredentials, add_connection_arguments, load_access
 from sybline.cli.profiles import BadProfile
 from sybline.client.access import Access
+from sybline.invisible_text import escape_controls
 
 WRONG_ARGUMENTS_STATUS: Final = 2
 INTERRUPTED_STATUS: Final = 130
 NO_READER_STATUS: Final = 141  # as of a program that SIGPIPE ended
 
 
-def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = False) -> None:
-    """Add --timeout and the arguments of the connection. `is_login`: for `sybline login`."""
+def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = False, has_steps: bool = False) -> None:
+    """Add --timeout and the arguments of the connection.
+
+    `is_login`: for `sybline login`. `has_steps`: the timeout is for each step of the command.
+    """
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=timeout_s,
         metavar="S",
-        help="seconds for the whole command (default: %(default)g)",
+        help=f"seconds for {'each step' if has_steps else 'the whole command'} (default: %(default)g)",
     )
     add_connection_arguments(parser, has_several_servers=is_login, is_login=is_login)
 
@@ -57,5 +61,5 @@ def run_client(
 
 
 def _complain(text: object, status: int) -> int:
-    print(f"sybline: {text}", file=sys.stderr)
+    print(f"sybline: {escape_controls(str(text), is_multiline=True)}", file=sys.stderr)
     return status

@@ -69,7 +69,7 @@ def _check_files(settings: "Settings") -> list[str]:
     if settings.tls.enabled or has_redis:
         problems += _check_tls(settings, has_redis=has_redis)
     if settings.definitions_file is not None:
-        from sybline.definitions.file import BadDefinitions
+        from sybline.definitions.model import BadDefinitions
         from sybline.definitions.takeover import load_definitions
 
         try:

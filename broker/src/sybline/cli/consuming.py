@@ -15,6 +15,7 @@ from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, Member
 from sybline.cli.reader import Reader
 from sybline.cli.stopping import finish
 from sybline.client.access import Access
+from sybline.invisible_text import escape_controls
 from sybline.v1 import mq_pb2
 
 _LEASED_MAX: Final = 100
@@ -72,6 +73,8 @@ async def _give_back(client: MemberClient) -> None:
 
 
 async def _print(reader: Reader, body: bytes) -> None:
+    if sys.stdout.isatty():  # a terminal executes escape sequences, and any producer can send them
+        body = escape_controls(body.decode(errors="backslashreplace"), is_multiline=True).encode()
     try:
         await reader.take(body + b"\n")
     except (BrokenPipeError, ConnectionResetError):

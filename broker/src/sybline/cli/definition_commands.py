@@ -3,13 +3,16 @@
 import sys
 from argparse import Namespace
 from collections.abc import Iterable
-from typing import Final
+from textwrap import indent
+from typing import Any, Final
 
 from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.results import Shown
-from sybline.definitions.applying import find_changes, look
-from sybline.definitions.file import BadDefinitions, Change, Definitions
+from sybline.definitions.applying import look, plan_changes
+from sybline.definitions.changes import Change, ChangePlan
+from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.invisible_text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
 
@@ -20,30 +23,50 @@ async def export(client: MemberClient, arguments: Namespace) -> Shown:
 
 async def diff(client: MemberClient, arguments: Namespace) -> Shown:
     """Return what `apply` would change; exit status 1 if there is something."""
-    changes = await _find_changes(client, arguments, is_only_asked=True)
+    changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
     return Shown([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
+
+
+async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
+    """Return the deletions that `apply` would make, a line for each; None: it would make none."""
+    deletions = [change for change in (await _plan(client, arguments)).changes if change.is_deletion]
+    arguments.confirmed = {change.action for change in deletions}
+    return f"the file would\n{indent(_list(deletions), '  ')}\n" if deletions else None
 
 
 async def apply(client: MemberClient, arguments: Namespace) -> Shown:
     """Make the changes. After an error, those before it are made; apply the file again."""
-    changes = await _find_changes(client, arguments)
+    changes = _warn(await _plan(client, arguments), arguments.wanted)
+    unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
+    if unconfirmed and not arguments.yes:
+        raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
     for number, change in enumerate(changes):
+        client.extend(arguments.timeout)
         try:
             await client.call_until_known(change.method, change.request)
         except CommandFailed as error:
-            raise CommandFailed(f"{change.text}: {error}; {number} of {len(changes)} changes were made") from error
+            made = f"{number} of {len(changes)} changes were made; apply the file again for the rest"
+            raise CommandFailed(f"{change.action}: {error}; {made}") from error
     return Shown([change.text for change in changes], _list(changes) or "nothing to change")
 
 
-async def _find_changes(client: MemberClient, arguments: Namespace, *, is_only_asked: bool = False) -> list[Change]:
+async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
+    async def call(method: str, request: Any) -> Any:
+        client.extend(arguments.timeout)
+        return await client.call(method, request)
+
     try:
-        changes = await find_changes(
-            client.call, arguments.wanted, delete=arguments.delete, is_only_asked=is_only_asked
-        )
+        return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
     except BadDefinitions as error:
         raise NoCredentials(str(error)) from error
-    _tell_of_passwords(arguments.wanted, changes)
-    return changes
+
+
+def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:
+    """Print the warnings of a plan, and return its changes."""
+    for warning in plan.warnings:
+        print(f"sybline: {escape_controls(warning)}", file=sys.stderr)
+    _tell_of_passwords(wanted, plan.changes)
+    return plan.changes
 
 
 def _tell_of_passwords(wanted: Definitions, changes: Iterable[Change]) -> None:
@@ -60,3 +83,4 @@ def _list(changes: list[Change]) -> str:
 
 
 COMMANDS: Final = {"export": export, "diff": diff, "apply": apply}
+PREVIEWS: Final = {"apply": preview_apply}

@@ -11,7 +11,7 @@ import io
 import os
 import sys
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 from sybline.cli import (
     bench,
@@ -35,8 +35,10 @@ from sybline.cli import (
     users,
     version,
 )
-from sybline.cli.argument_values import parse_text
+from sybline.cli.argument_values import hide_secrets, parse_text
 from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
+from sybline.invisible_text import escape_controls
+from sybline.white_space import trim
 
 _COMMANDS = (
     serve,
@@ -80,6 +82,7 @@ class _Parser(argparse.ArgumentParser):
         super().__init__(*arguments, **more)
         self.register("type", None, parse_text)
         self.texts = ""  # name of the argument that also takes words behind options, which argparse takes for unknown
+        self._words: list[str] = []
 
     def add_subparsers(self, **more: Any) -> Any:
         """Add commands. Arguments after the name of a command are checked by the parser of that command."""
@@ -89,6 +92,7 @@ class _Parser(argparse.ArgumentParser):
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse, and refuse unknown arguments here instead of returning them to the parser above."""
+        self._words = sys.argv[1:] if args is None else [*args]
         parsed, unknown = super().parse_known_args(args, namespace)
         if self.texts and not any(word.startswith("-") for word in unknown):
             getattr(parsed, self.texts).extend(map(os.fsencode, unknown))
@@ -96,6 +100,17 @@ class _Parser(argparse.ArgumentParser):
         if unknown:
             self.error(f"unrecognized arguments: {' '.join(unknown)}")
         return parsed, unknown
+
+    def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
+        """Reject an empty value, which an unset shell variable leaves: `--id ""` must not mean "all"."""
+        is_optional_word = not action.option_strings and action.nargs in ("?", "*", argparse.PARSER)
+        if not is_optional_word and not all(map(trim, arg_strings)):
+            raise argparse.ArgumentError(action, "must not be empty")
+        return super()._get_values(action, arg_strings)
+
+    def error(self, message: str) -> NoReturn:
+        """Print the usage and an error that shows no password, and exit."""
+        super().error(escape_controls(hide_secrets(message, self._words)))
 
 
 def build_parser() -> argparse.ArgumentParser:

@@ -52,6 +52,8 @@ class CallFailed(CommandFailed):
             text = _NOBODY_LEADS
         if self.reason == "FORBIDDEN":  # by a role, or by the access list of a queue: members do not tell which
             text += "; `sybline users may` says why"
+        if self.code is grpc.StatusCode.DEADLINE_EXCEEDED:
+            text += "; --timeout allows more time"
         where = "" if self.reason else f"{server}: "
         names = dict.fromkeys(name for name in (self.code.name, self.reason) if name)
         super().__init__(f"{where}{text} ({', '.join(names)})")

@@ -1,18 +1,22 @@
 """The work of `sybline queues …`: a function for each command."""
 
+import sys
 from argparse import Namespace
 from collections.abc import Iterable
 from shlex import quote
 from typing import Final
 
-from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.results import Shown
 from sybline.cli.tables import show_bytes, show_span, show_table, show_text
 from sybline.client.listing import list_all
+from sybline.invisible_text import escape_controls
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
 
 _BODY_CHARACTERS = 60
+_NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
 _USUAL: Final = ("queues.bytes", "queues.deliveries")
 
 
@@ -65,10 +69,25 @@ async def _usual_limits(client: MemberClient) -> pb.QueueLimits:
 
 async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
     """Change those limits of a queue that are named. The call replaces all of them, so the others are read first."""
-    queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name))).queue
+    queue = await _get_queue(client, arguments.name)
     request = pb.UpdateQueueRequest(name=arguments.name, limits=_limits(arguments, queue.limits))
     answer = await client.call_until_known("Queues.UpdateQueue", request)
     return Shown(answer.queue, _describe(answer.queue))
+
+
+async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
+    """Return how many messages are in a queue that is about to be deleted or purged."""
+    if getattr(arguments, "id", None):
+        return f"Messages to delete: {', '.join(map(str, arguments.id))}. "
+    try:
+        queue = await _get_queue(client, arguments.name)
+    except CallFailed as error:
+        if error.reason != "QUEUE_NOT_FOUND":
+            raise
+        return f"There is no queue {arguments.name}. "
+    counts = queue.counts
+    held = counts.ready + counts.leased + counts.delayed + counts.waiting
+    return f"Messages in the queue: {held:,}, of which {counts.leased:,} are leased. "
 
 
 async def delete(client: MemberClient, arguments: Namespace) -> Shown:
@@ -126,9 +145,11 @@ async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
     No more are moved than wait at the beginning, also with a larger `--count`. Otherwise a consumer that rejects them
     all would keep this going.
     """
-    queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name))).queue
+    if arguments.id and (arguments.count or arguments.reason):
+        raise NoCredentials("--id names the messages, so --count and --reason cannot be used with it")
+    queue = await _get_queue(client, arguments.name)
     if queue.dead_letter_queue:
-        queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=queue.dead_letter_queue))).queue
+        queue = await _get_queue(client, queue.dead_letter_queue)
     request = pb.RedriveMessagesRequest(
         name=queue.name,
         ids=arguments.id,
@@ -151,25 +172,37 @@ async def allow(client: MemberClient, arguments: Namespace) -> Shown:
     """Add users to the access list of a queue."""
     if not (arguments.publish or arguments.consume or arguments.anyone):
         raise CommandFailed("no user is named: give --publish, --consume or --anyone")
-    access = await _access(client, arguments.name)
-    if arguments.anyone:
-        access = pb.QueueAccess()
-    return await _set_access(
-        client,
-        arguments.name,
-        (*access.producers, *arguments.publish),
-        (*access.consumers, *arguments.consume),
-    )
+    queue = await _get_queue(client, arguments.name)
+    access = pb.QueueAccess() if arguments.anyone else queue.access
+    sides = [
+        [*(entry for entry in entries if entry != _NOBODY or not added), *added]
+        for entries, added in ((access.producers, arguments.publish), (access.consumers, arguments.consume))
+    ]
+    shown = await _set_access(client, arguments.name, *sides)
+    if (
+        arguments.consume
+        and (letters := queue.dead_letter_queue)
+        and not (await _get_queue(client, letters)).access.consumers
+    ):
+        advice = f"`sybline queues allow {quote(letters)} --consume USER` restricts it"
+        print(
+            escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
+        )
+    return shown
 
 
 async def disallow(client: MemberClient, arguments: Namespace) -> Shown:
     """Take users off the access list of a queue. The last one stays, because an empty list restricts no user."""
-    access = await _access(client, arguments.name)
+    if not (arguments.publish or arguments.consume):
+        raise CommandFailed("no user is named: give --publish or --consume")
+    access = (await _get_queue(client, arguments.name)).access
     sides = []
     for name, entries, gone in (
         ("publish", access.producers, arguments.publish),
         ("consume", access.consumers, arguments.consume),
     ):
+        if gone and not entries:
+            print(f"sybline: the queue has no list for {name}, so roles decide; `allow` starts one", file=sys.stderr)
         left = [entry for entry in entries if entry not in gone]
         if entries and not left:
             raise CommandFailed(
@@ -180,9 +213,9 @@ async def disallow(client: MemberClient, arguments: Namespace) -> Shown:
     return await _set_access(client, arguments.name, *sides)
 
 
-async def _access(client: MemberClient, name: str) -> pb.QueueAccess:
-    access: pb.QueueAccess = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue.access
-    return access
+async def _get_queue(client: MemberClient, name: str) -> pb.Queue:
+    queue: pb.Queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue
+    return queue
 
 
 async def _set_access(client: MemberClient, name: str, producers: Iterable[str], consumers: Iterable[str]) -> Shown:
@@ -238,7 +271,11 @@ def _describe_failures(queue: pb.Queue) -> str:
 
 def _describe_access(access: pb.QueueAccess) -> str:
     sides = (("publish", access.producers), ("consume", access.consumers))
-    limited = [f"only {', '.join(entries)} may {name}" for name, entries in sides if entries]
+    limited = [
+        f"nobody may {name}" if [*entries] == [_NOBODY] else f"only {', '.join(entries)} may {name}"
+        for name, entries in sides
+        if entries
+    ]
     return "; ".join(limited) or "as the roles say"
 
 
@@ -256,3 +293,4 @@ COMMANDS: Final = {
     "allow": allow,
     "disallow": disallow,
 }
+PREVIEWS: Final = {"delete": preview_deletion, "purge": preview_deletion}

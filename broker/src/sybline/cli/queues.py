@@ -70,7 +70,7 @@ def _add_messages(actions: Any) -> None:
     parser.add_argument(
         "--id", action="append", type=whole_number(1), default=[], help="only this one; as peek shows it"
     )
-    parser.add_argument("--count", type=whole_number(0), default=0, help="only so many, the oldest first")
+    parser.add_argument("--count", type=whole_number(1), default=0, help="only so many, the oldest first")
     parser.add_argument("--reason", default="", help="only dead letters with this reason")
     parser.add_argument("--to", default="", metavar="QUEUE", help="to this queue instead")
 

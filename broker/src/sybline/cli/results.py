@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.argument_values import seconds
+from sybline.invisible_text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -93,15 +94,29 @@ def _print_again(text: str, output: str) -> None:
 def _format(shown: Shown, output: str, *, is_one_of_many: bool = False) -> str:
     """Return the text for `--output`. Of many results, programs can tell where each ends."""
     if output == "table":
-        return shown.text
+        return escape_controls(shown.text, is_multiline=True)
     from sybline.cli.tables import as_dict, as_json
 
     if output == _AS_GRPC and not isinstance(shown.data, list | dict):
         return as_json(shown.data)
     data = shown.data if isinstance(shown.data, list | dict) else as_dict(shown.data)
     if output != "yaml":
-        return json.dumps(data, indent=None if is_one_of_many else 2, ensure_ascii=False)
+        text = json.dumps(data, indent=None if is_one_of_many else 2, ensure_ascii=False)
+    else:
+        text = _dump_yaml(data, is_one_of_many=is_one_of_many)
+    # Such characters are inside of double quotes, where both formats read this escape as the same character.
+    return CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def _dump_yaml(data: object, *, is_one_of_many: bool) -> str:
     import yaml
 
-    text: str = yaml.safe_dump(data, sort_keys=False, allow_unicode=True, explicit_start=is_one_of_many)
+    def represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+        return dumper.represent_scalar("tag:yaml.org,2002:str", text, style='"' if CONTROLS.search(text) else None)
+
+    class Dumper(yaml.SafeDumper):
+        pass
+
+    Dumper.add_representer(str, represent_text)
+    text: str = yaml.dump(data, Dumper=Dumper, sort_keys=False, allow_unicode=True, explicit_start=is_one_of_many)
     return text.rstrip("\n")

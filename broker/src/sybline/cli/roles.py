@@ -1,8 +1,10 @@
 """`sybline roles …` and `sybline sessions …`: what users may do, and which logins are in use."""
 
+import argparse
 from typing import Any, Final
 
 from sybline.cli.admin_command import add_action, ask_first
+from sybline.cli.argument_values import parse_text
 from sybline.cli.parsers import add_group
 
 _MODULE: Final = "sybline.cli.account_commands"
@@ -32,7 +34,12 @@ def add_to(commands: Any) -> None:
     parser.add_argument("name", metavar="ROLE")
     for verdict in ("allow", "deny"):
         parser.add_argument(
-            f"--{verdict}", action="append", default=[], metavar="ACTION[:NAME]", help="may be repeated"
+            f"--{verdict}",
+            action="append",
+            type=_parse_right,
+            default=[],
+            metavar="ACTION[:NAME]",
+            help="may be repeated",
         )
     parser = add_action(actions, _MODULE, "delete-role", "delete a role that no user has", name="delete")
     parser.add_argument("name", metavar="ROLE")
@@ -45,3 +52,11 @@ def add_to(commands: Any) -> None:
     parser.add_argument("--id", default="", help="only this one; as list shows it")
     ask_first(parser, "End sessions of user {name}?")
     add_action(commands, _MODULE, "whoami", "show the user of the login, its roles and rights")
+
+
+def _parse_right(text: str) -> tuple[str, str]:
+    """Parse ACTION[:NAME]. `ACTION:` is what an unset shell variable leaves, and must not mean every name."""
+    action, colon, entity = parse_text(text).partition(":")
+    if not action or (colon and not entity):
+        raise argparse.ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; the name for all is '*'")
+    return action, entity or "*"

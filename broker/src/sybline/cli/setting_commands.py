@@ -1,9 +1,11 @@
 """The work of `sybline settings …`: a function for each command."""
 
 from argparse import Namespace
+from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
+from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.member_client import MemberClient
 from sybline.cli.results import Shown
 from sybline.cli.tables import show_table
@@ -24,6 +26,9 @@ async def list_settings(client: MemberClient, _: Namespace) -> Shown:
 
 async def set_settings(client: MemberClient, arguments: Namespace) -> Shown:
     """Set some of them."""
+    for name, count in Counter(name for name, _ in arguments.value).items():
+        if count > 1:
+            raise NoCredentials(f"{name} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
     answer = await client.call_until_known("UpdateSettings", request)
     return Shown(answer, _show(answer.settings))

@@ -1,7 +1,8 @@
-"""Reads the definitions of a cluster, and finds the changes after which they match a file."""
+"""Reads the definitions of a cluster, and plans the changes after which they match a file."""
 
 from sybline.client.listing import Calling, list_all
-from sybline.definitions.file import Change, Definitions, compare, define
+from sybline.definitions.changes import ChangePlan, compare
+from sybline.definitions.model import SECTIONS, BadDefinitions, Definitions, define
 from sybline.definitions.rehearsal import rehearse
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
@@ -13,24 +14,33 @@ async def look(call: Calling, *, password_hashes: bool = False) -> Definitions:
     roles = await list_all(call, "Accounts.ListRoles", accounts.ListRolesRequest(), accounts.ListRolesResponse())
     asked = accounts.ListUsersRequest(password_hashes=password_hashes)
     users = await list_all(call, "Accounts.ListUsers", asked, accounts.ListUsersResponse())
-    settings = await call("ListSettings", admin_pb2.ListSettingsRequest())
-    found = define(queues.queues, roles.roles, users.users, settings.settings)
-    return found._replace(pepper_ids=frozenset(users.pepper_ids), state_version=settings.state_version)
+    return define(queues.queues, roles.roles, users, await call("ListSettings", admin_pb2.ListSettingsRequest()))
 
 
-async def find_changes(
-    call: Calling, wanted: Definitions, *, delete: bool, is_only_asked: bool = False
-) -> list[Change]:
-    """Return the changes to make, after a rehearsal that nothing refused.
-
-    `delete`: also remove objects that the file does not name.
-    `is_only_asked`: the caller will not make the changes, so its rights do not matter.
+def check_not_empty(where: str, wanted: Definitions) -> None:
+    """Reject definitions without any section, such as the file that a failed export leaves.
 
     Raises:
-        BadDefinitions: this cluster cannot become so, or the caller may not change it so.
+        BadDefinitions: they have none.
+    """
+    if not wanted.sections:
+        raise BadDefinitions(f"{where}: is empty; it needs at least one of the sections {', '.join(SECTIONS)}")
+
+
+async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_dry_run: bool = False) -> ChangePlan:
+    """Return the changes to make, after all of them have succeeded on a copy of the cluster.
+
+    Args:
+        call: Calls the cluster.
+        wanted: The file.
+        delete: Also delete the objects that the file does not name, in the sections that it has.
+        is_dry_run: The caller will not make the changes, so its permissions do not matter.
+
+    Raises:
+        BadDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     current = await look(call)
-    changes = compare(current, wanted, delete=delete, caller=me.username)
-    await rehearse(current, changes, caller=None if is_only_asked else me.username)
-    return changes
+    plan = compare(current, wanted, delete=delete, caller=me.username)
+    await rehearse(current, plan.changes, caller=None if is_dry_run else me.username)
+    return plan

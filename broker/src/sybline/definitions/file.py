@@ -1,93 +1,39 @@
-"""Definitions of a cluster as plain data: read from a file, made from the cluster's answers, and compared.
+"""Reads a definitions file: checks its keys and types, and reads the password files that it names.
 
-queues:
-  orders: {routing_keys: [orders], messages: 100000, deliveries: 5, dead_letters: true, producers: [shop]}
-roles:
-  clerk: {GetMessages: {allow: ["orders*"]}}
-users:
-  shop: {roles: [clerk], password_file: shop.txt}
-settings:
-  queues.lease_s: 60
+The schema decides what an unquoted YAML scalar is: `no` and `010` are names where a name is expected.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple
-
-from google.protobuf.message import Message
+from typing import Any, Final
 
 from sybline import limits
-from sybline.invisible_text import explain_encoding, explain_space, explain_space_near
-from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+from sybline.definitions.model import SECTIONS, BadDefinitions, Definition, Definitions
+from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
+from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
+from sybline.invisible_text import escape_controls, explain_space
 from sybline.white_space import trim
 
-Definition = dict[str, Any]
+FILE_BYTES_MAX: Final = 16 * limits.MIB
+FILE_VALUES_MAX: Final = 400_000  # enough for as many queues, bindings and users as a cluster may have
+_SHOWN_NAME_CHARACTERS_MAX: Final = 60
+_INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
+_BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
-_QUEUE: Final = {
-    "routing_keys": list,
-    "messages": int,
-    "bytes": int,
-    "deliveries": int,
-    "dead_letters": bool,
-    "producers": list,
-    "consumers": list,
-}
-_USER: Final = {"roles": list, "password_file": str, "password_hash": str}
-_VERDICTS: Final = {"allow": list, "deny": list}
-_TYPES: Final = {int: "a whole number", bool: "true or false", str: "text", list: "a list", dict: "a mapping"}
-_NUMBERS_MAX: Final = {
-    "messages": limits.QUEUE_NUMBER_MAX,
-    "deliveries": limits.QUEUE_NUMBER_MAX,
-    "bytes": limits.QUEUE_BYTES_MAX,
-}
+ReadFile = Callable[[str], bytes]  # returns the content of a password file, or raises BadDefinitions
 
 
-class Definitions(NamedTuple):
-    """Everything, by kind and name."""
-
-    queues: dict[str, Definition]
-    roles: dict[str, Definition]
-    users: dict[str, Definition]
-    settings: dict[str, str]
-    chosen: frozenset[str] = frozenset()  # settings of a cluster that an administrator set; not in a file
-    # The peppers that a cluster has, as password hashes name them; empty: not told. Not in a file.
-    pepper_ids: frozenset[str] = frozenset()
-    state_version: int = 0  # of a cluster: which changes all its members know. Not in a file
-
-    def as_content(self) -> dict[str, Any]:
-        """Return the content of a file that says the same."""
-        import yaml
-
-        settings = {name: yaml.safe_load(value) for name, value in self.settings.items()}  # numbers without quotes
-        # That a queue has no limit must be said only if queues have one by the settings.
-        queues = {
-            name: {key: value for key, value in queue.items() if value != 0 or settings.get(f"queues.{key}")}
-            for name, queue in self.queues.items()
-        }
-        return {"queues": queues, "roles": self.roles, "users": self.users, "settings": settings}
-
-
-class BadDefinitions(Exception):
-    """Definitions cannot be used. The text is one line with the place and the reason."""
-
-
-class Change(NamedTuple):
-    """One call that brings a cluster closer to a file."""
-
-    text: str
-    method: str
-    request: Message
-
-
-# --- reading ---
 def read_bytes(path: Path) -> bytes:
-    """Return the content of a file.
+    """Return the content of a file, but no more than `parse_text` needs to see that it is too large.
 
     Raises:
         BadDefinitions: it cannot be read.
     """
     try:
-        return path.read_bytes()
+        with path.open("rb") as file:
+            return file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise BadDefinitions(f"{path}: {error.strerror}") from error
 
@@ -96,9 +42,43 @@ def parse_definitions(path: Path, raw: bytes) -> Definitions:
     """Return the definitions in a file with this content, and the passwords in the files that it names.
 
     Raises:
-        BadDefinitions: something in it is not understood. The text names it.
+        BadDefinitions: the file is invalid. The text names the line.
     """
-    return parse_text(str(path), raw, lambda name: _read_beside(path, name))
+    return parse_text(str(path), raw, lambda name: read_password_file(path.parent / name))
+
+
+def parse_text(where: str, raw: bytes, read_file: ReadFile) -> Definitions:
+    """Return the definitions in a JSON or YAML text. An empty text has no sections.
+
+    Raises:
+        BadDefinitions: the text is invalid. The message begins with `where`.
+    """
+    if len(raw) > FILE_BYTES_MAX:
+        raise BadDefinitions(f"{where}: larger than {FILE_BYTES_MAX} bytes")
+    try:
+        document = read_json_or_yaml(raw, where, values_max=FILE_VALUES_MAX)
+    except DocumentError as error:
+        raise BadDefinitions(error.describe(where)) from error
+    return read_document(where, document, read_file)
+
+
+def read_document(where: str, document: Document, read_file: ReadFile) -> Definitions:
+    """Like `parse_text`, for a text that is parsed already."""
+    sections = _Entry(where, document, (), document.value).as_fields(SECTIONS)
+
+    def named(section: str) -> Iterator[tuple[str, _Entry]]:
+        return sections[section].as_entries() if section in sections else iter(())
+
+    return Definitions(
+        queues={name: _read_fields(queue, _QUEUE) for name, queue in named("queues")},
+        roles={
+            name: {action: _read_fields(right, _VERDICTS) for action, right in role.as_entries()}
+            for name, role in named("roles")
+        },
+        users={name: _read_user(user, read_file) for name, user in named("users")},
+        settings=_read_settings(sections["settings"]) if "settings" in sections else {},
+        sections=frozenset(sections),
+    )
 
 
 def read_password(path: Path, user: str, file: str) -> str:
@@ -107,286 +87,161 @@ def read_password(path: Path, user: str, file: str) -> str:
     Raises:
         BadDefinitions: there is none, or it cannot be read.
     """
-    return _decode_password(f"{path}: users: {user}", file, lambda name: _read_beside(path, name))
+    try:
+        return _decode_password(file, read_password_file(path.parent / file))
+    except BadDefinitions as error:
+        raise BadDefinitions(f"{path}: users: {user}: {error}") from error
 
 
-def parse_text(where: str, raw: bytes, read_password: Callable[[str], bytes]) -> Definitions:
-    """Return the definitions in a text. `read_password` returns the content of a password file that the text names.
+def read_password_file(path: Path) -> bytes:
+    """Return the content of a password file.
 
     Raises:
-        BadDefinitions: something in it is not understood. The text begins with `where`.
+        BadDefinitions: it cannot be read.
     """
-    import yaml
-
-    try:
-        content = yaml.safe_load(raw.decode()) or {}
-    except UnicodeDecodeError as error:
-        raise BadDefinitions(f"{where}: {explain_encoding(raw)}") from error
-    except (ValueError, RecursionError, yaml.YAMLError) as error:  # ValueError: also a date such as 2024-13-01
-        mark = getattr(error, "problem_mark", None)
-        space = "" if mark is None else explain_space_near(raw, mark.line)
-        raise BadDefinitions(f"{where}: {' '.join(str(error).split())}{space}") from error
-    return read_content(where, content, read_password)
-
-
-def read_content(where: str, content: Any, read_password: Callable[[str], bytes]) -> Definitions:
-    """Like `parse_text`, for the content of a text, such as a JSON object."""
-    _check_mapping(where, content)
-    _check_keys(where, content, dict.fromkeys(("queues", "roles", "users", "settings"), dict))
-    return Definitions(
-        queues=dict(_read_named(f"{where}: queues", content.get("queues"), _QUEUE)),
-        roles=dict(_read_roles(f"{where}: roles", content.get("roles"))),
-        users=dict(_read_users(f"{where}: users", content.get("users"), read_password)),
-        settings=_read_settings(f"{where}: settings", content.get("settings") or {}),
-    )
-
-
-def _read_named(
-    where: str, named: Mapping[str, Definition | None] | None, known: Mapping[str, type] | None
-) -> Iterator[tuple[str, Definition]]:
-    """Yield names and definitions. `known` None: all their keys have mappings, and are checked elsewhere."""
-    for name, definition in (named or {}).items():
-        _check_name(where, name)
-        if definition is not None:
-            _check_mapping(f"{where}: {name}", definition)
-            _check_keys(f"{where}: {name}", definition, dict.fromkeys(definition, dict) if known is None else known)
-        yield name, definition or {}
-
-
-def _read_roles(where: str, roles: Mapping[str, Definition | None] | None) -> Iterator[tuple[str, Definition]]:
-    for name, rights in _read_named(where, roles, None):
-        for action, right in rights.items():
-            _check_mapping(f"{where}: {name}: {action}", right)
-            _check_keys(f"{where}: {name}: {action}", right, _VERDICTS)
-        yield name, rights
-
-
-def _read_users(
-    where: str, users: Mapping[str, Definition | None] | None, read_password: Callable[[str], bytes]
-) -> Iterator[tuple[str, Definition]]:
-    for name, user in _read_named(where, users, _USER):
-        file = user.get("password_file")
-        if file and user.get("password_hash"):
-            raise BadDefinitions(f"{where}: {name}: password_file and password_hash exclude each other")
-        yield name, {**user, "password": _decode_password(f"{where}: {name}", file, read_password)} if file else user
-
-
-def _decode_password(where: str, file: str, read_password: Callable[[str], bytes]) -> str:
-    try:
-        password = trim(read_password(file).decode())
-    except UnicodeDecodeError as error:
-        raise BadDefinitions(f"{where}: {file}: not UTF-8 text") from error
-    except BadDefinitions as error:
-        raise BadDefinitions(f"{where}: {error}") from error
-    if not password:
-        raise BadDefinitions(f"{where}: {file}: empty")
-    return password
-
-
-def _read_beside(path: Path, name: str) -> bytes:
-    """Return the content of a file that a definitions file names."""
     from sybline.tls.files import BadMaterial, read_file
 
     try:
-        return read_file(path.parent / name)
+        return read_file(path)
     except BadMaterial as error:
         raise BadDefinitions(str(error)) from error
 
 
-def _read_settings(where: str, settings: Mapping[str, object]) -> dict[str, str]:
-    """Return settings with their values as the cluster has them."""
-    if not settings:
-        return {}
+@dataclass(frozen=True, slots=True, repr=False)
+class _Entry:
+    """A value and its place in a document. Each `as_…` returns it with the expected type, or raises BadDefinitions."""
+
+    where: str
+    document: Document
+    path: KeyPath
+    value: Any
+
+    def error(self, reason: str, *, at: str | None = None) -> BadDefinitions:
+        """Return an error that names the line of this entry, or that of its key `at`."""
+        line = self.document.find_line(self.path if at is None else (*self.path, at))
+        place = self.where if line is None else f"{self.where} line {line}"
+        names = (key[:_SHOWN_NAME_CHARACTERS_MAX] for key in self.path if isinstance(key, str))
+        return BadDefinitions(escape_controls(": ".join((place, *names, reason))))
+
+    def _child(self, key: str | int) -> "_Entry":
+        return _Entry(self.where, self.document, (*self.path, key), self.value[key])
+
+    def _wrong_type(self, expected: str) -> BadDefinitions:
+        """Return the error for a value that cannot be a secret."""
+        if isinstance(self.value, dict | list):
+            return self.error(f"must be {expected}")
+        shown = quote_key(str(self.value)) if isinstance(self.value, str) else str(self.value).lower()[:20]
+        quotes = "; remove the quotes" if type(self.value) is str and self.value.isdecimal() else ""
+        return self.error(f"{shown} is not {expected}{quotes}")
+
+    def as_entries(self) -> Iterator[tuple[str, "_Entry"]]:
+        if not isinstance(self.value, dict | None):
+            hint = explain_space(self.value) if isinstance(self.value, str) else ""
+            raise self.error(f"must be a mapping{hint}")
+        return ((key, self._child(key)) for key in self.value or ())
+
+    def as_fields(self, known: Collection[str]) -> dict[str, "_Entry"]:
+        """Return the entries that have a value."""
+        for key, _ in self.as_entries():
+            if key not in known:
+                shown = quote_key(cut_unknown_key(key))
+                raise self.error(f"{shown} is unknown; known are {', '.join(known)}{explain_space(key)}", at=key)
+        return {key: entry for key, entry in self.as_entries() if entry.value is not None}
+
+    def as_text(self) -> str:
+        if not isinstance(self.value, str):
+            raise self.error("must be text" + ("" if isinstance(self.value, dict | list) else "; put it in quotes"))
+        return str(self.value)
+
+    def as_names(self) -> list[str]:
+        if not isinstance(self.value, list):
+            raise self.error("must be a list, such as [a, b]")
+        return [self._child(index).as_text() for index in range(len(self.value))]
+
+    def as_boolean(self) -> bool:
+        value = _BOOLEANS.get(self.value.lower()) if isinstance(self.value, Unquoted) else self.value
+        if not isinstance(value, bool):
+            raise self._wrong_type("true or false")
+        return value
+
+    def as_number(self, least: int, most: int) -> int:
+        number = _parse_integer(self.value)
+        if number is None:
+            raise self._wrong_type("a whole number")
+        if not least <= number <= most:
+            raise self.error(f"{str(number)[:30]} is not allowed; allowed: {least} to {most}")
+        return number
+
+
+def _parse_integer(value: object) -> int | None:
+    """Return a JSON integer, or an unquoted YAML one. Leading zeros do not make it octal."""
+    if isinstance(value, Unquoted) and (found := _INTEGER.fullmatch(value)):
+        return int(value.replace("_", ""), 10 if found["decimal"] else 16)
+    return value if type(value) is int else None
+
+
+_Schema = Mapping[str, Callable[[_Entry], Any]]
+_QUEUE: Final[_Schema] = {
+    "routing_keys": _Entry.as_names,
+    "messages": lambda entry: entry.as_number(1, limits.QUEUE_NUMBER_MAX),  # 0 would not mean "no limit" here
+    "bytes": lambda entry: entry.as_number(0, limits.QUEUE_BYTES_MAX),
+    "deliveries": lambda entry: entry.as_number(0, limits.QUEUE_NUMBER_MAX),
+    "dead_letters": _Entry.as_boolean,
+    "producers": _Entry.as_names,
+    "consumers": _Entry.as_names,
+}
+_USER: Final[_Schema] = {
+    "roles": _Entry.as_names,
+    "password_file": _Entry.as_text,
+    "password_hash": _Entry.as_text,
+    "disabled": _Entry.as_boolean,
+}
+_VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
+
+
+def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
+    return {key: schema[key](field) for key, field in entry.as_fields(schema).items()}
+
+
+def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:
+    user = _read_fields(entry, _USER)
+    file = user.get("password_file")
+    if not file:
+        return user
+    if user.get("password_hash"):
+        raise entry.error("password_file and password_hash exclude each other")
+    if "\0" in file:
+        raise entry.error("password_file must not contain a NUL character")
+    try:
+        return {**user, "password": _decode_password(file, read_file(file))}
+    except BadDefinitions as error:
+        raise entry.error(str(error)) from error
+
+
+def _decode_password(file: str, raw: bytes) -> str:
+    try:
+        password = trim(raw.decode())
+    except UnicodeDecodeError:
+        raise BadDefinitions(f"{file}: not UTF-8 text") from None  # the cause holds the password
+    if not password:
+        raise BadDefinitions(f"{file}: empty")
+    return password
+
+
+def _read_settings(section: _Entry) -> dict[str, str]:
+    """Return settings with their values as the cluster stores them. Null is "none"."""
     from sybline.api.parts import WrongSetting
     from sybline.config.common import COMMON_KEYS, check_value
 
-    _check_keys(where, dict.fromkeys(settings), dict.fromkeys(sorted(COMMON_KEYS), str))
-    try:
-        return {name: check_value(name, "" if value is None else str(value)) for name, value in settings.items()}
-    except WrongSetting as error:
-        raise BadDefinitions(f"{where}: {error}") from error
-
-
-def _check_mapping(where: str, content: object) -> None:
-    if not isinstance(content, dict):
-        raise BadDefinitions(f"{where}: must be a mapping")
-
-
-def _check_keys(where: str, content: Mapping[str, Any], known: Mapping[str, type]) -> None:
-    for key, value in content.items():
-        if key not in known:
-            raise BadDefinitions(f"{where}: {key!r} is unknown; known are {', '.join(known)}{explain_space(str(key))}")
-        if value is not None and (type(value) is not known[key]):
-            raise BadDefinitions(f"{where}: {key}: {value!r} is not {_TYPES[known[key]]}")
-        if type(value) is int and not 0 <= value <= _NUMBERS_MAX[key]:
-            raise BadDefinitions(f"{where}: {key}: {value} is not allowed; allowed: 0 to {_NUMBERS_MAX[key]}")
-        for each in value if isinstance(value, list) else ():
-            _check_name(f"{where}: {key}", each)
-
-
-def _check_name(where: str, name: object) -> None:
-    """Refuse a name that YAML reads as another type, such as `on` and `1`."""
-    if not isinstance(name, str):
-        raise BadDefinitions(f"{where}: {name!r} is not text; put it in quotes")
-
-
-# --- the cluster ---
-def define(
-    queues: Iterable[queues_pb2.Queue],
-    roles: Iterable[accounts_pb2.Role],
-    users: Iterable[accounts_pb2.User],
-    settings: Iterable[admin_pb2.Setting],
-) -> Definitions:
-    """Return the definitions of a cluster, without built-in roles and the dead-letter queues of other queues."""
-    settings = [*settings]
-    return Definitions(
-        queues={queue.name: _define_queue(queue) for queue in queues if not queue.dead_letters_of},
-        roles={
-            role.name: {right.action: _define_right(right) for right in role.rights}
-            for role in roles
-            if not role.built_in
-        },
-        users={user.name: _define_user(user) for user in users},
-        settings={setting.name: setting.value for setting in settings},
-        chosen=frozenset(
-            setting.name for setting in settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
-        ),
-    )
-
-
-def _define_queue(queue: queues_pb2.Queue) -> Definition:
-    most = queue.limits
-    defined: Definition = {"routing_keys": [*queue.routing_keys], "messages": most.messages}
-    defined |= {"bytes": most.bytes, "deliveries": most.deliveries}
-    if queue.dead_letter_queue:
-        defined["dead_letters"] = True
-    for side in ("producers", "consumers"):
-        if entries := getattr(queue.access, side):
-            defined[side] = [*entries]
-    return defined
-
-
-def _define_user(user: accounts_pb2.User) -> Definition:
-    password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
-    return {"roles": [*user.roles], **password_hash}
-
-
-def _define_right(right: accounts_pb2.Right) -> Definition:
-    return {verdict: [*names] for verdict, names in (("allow", right.allow), ("deny", right.deny)) if names}
-
-
-# --- comparing ---
-def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: str) -> list[Change]:
-    """Return the changes that make a cluster as wanted, in an order in which each can be made.
-
-    `delete`: also delete objects that the file does not name, except for the user `caller`, which makes the changes.
-    """
-    return [
-        *_change_settings(current.settings, wanted.settings),
-        *_change_roles(current.roles, wanted.roles),
-        *_change_users(current.users, wanted.users),
-        *(
-            change
-            for name, queue in wanted.queues.items()
-            for change in _change_queue(
-                name, current.queues.get(name), queue, settings={**current.settings, **wanted.settings}
-            )
-        ),
-        *(_delete(current, wanted, caller) if delete else ()),
-    ]
-
-
-def _change_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
-    for name, value in wanted.items():
-        if current.get(name) != value:
-            text = f"set {name} to {value or 'none'} (now {current.get(name) or 'none'})"
-            yield Change(text, "UpdateSettings", admin_pb2.UpdateSettingsRequest(values={name: value}))
-
-
-def _change_roles(current: Mapping[str, Definition], wanted: Mapping[str, Definition]) -> Iterator[Change]:
-    for name, rights in wanted.items():
-        if name not in current or _compared(current[name]) != _compared(rights):
-            asked = [
-                accounts_pb2.Right(action=action, allow=right.get("allow"), deny=right.get("deny"))
-                for action, right in rights.items()
-            ]
-            verb = "replace" if name in current else "create"
-            yield Change(
-                f"{verb} role {name}", "Accounts.PutRole", accounts_pb2.PutRoleRequest(name=name, rights=asked)
-            )
-
-
-def _compared(rights: Definition) -> dict[str, dict[str, set[str]]]:
-    """Return rights without differences that have no effect: order of names, repeated names, and empty lists."""
-    return {
-        action: {verdict: {*names} for verdict, names in right.items() if names} for action, right in rights.items()
-    }
-
-
-def _change_users(current: Mapping[str, Definition], wanted: Mapping[str, Definition]) -> Iterator[Change]:
-    for name, user in wanted.items():
-        roles, has = user.get("roles") or [], current.get(name, {}).get("roles", [])
-        if name not in current:
-            password, password_hash = user.get("password"), user.get("password_hash")
-            if not password and not password_hash:
-                raise BadDefinitions(f"user {name} is new and needs a password_file or a password_hash")
-            new = accounts_pb2.CreateUserRequest(
-                username=name, password=password, password_hash=password_hash, roles=roles
-            )
-            yield Change(f"create user {name} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new)
-            continue
-        for role in (role for role in roles if role not in has):
-            assign = accounts_pb2.AssignRoleRequest(username=name, role=role)
-            yield Change(f"give user {name} the role {role}", "Accounts.AssignRole", assign)
-        for role in (role for role in has if role not in roles):
-            unassign = accounts_pb2.UnassignRoleRequest(username=name, role=role)
-            yield Change(f"take the role {role} from user {name}", "Accounts.UnassignRole", unassign)
-
-
-def _change_queue(
-    name: str, has: Definition | None, queue: Definition, *, settings: Mapping[str, str]
-) -> Iterator[Change]:
-    """Yield the changes of a queue; `has` None: it is to be created. `settings` say which limits are usual."""
-    pb = queues_pb2
-    keys, asked = [*dict.fromkeys(queue.get("routing_keys") or [name])], _limits(queue, settings)
-    if has is None:
-        dead_letters = bool(queue.get("dead_letters"))
-        new = pb.CreateQueueRequest(name=name, routing_keys=keys, limits=asked, dead_letters=dead_letters)
-        yield Change(f"create queue {name}", "Queues.CreateQueue", new)
-        has = {**queue, "routing_keys": keys, "producers": [], "consumers": []}
-    if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
-        raise BadDefinitions(f"queue {name}: dead_letters cannot change; make another queue, or delete this one first")
-    if _limits(has, settings) != asked:
-        yield Change(f"limits of queue {name}", "Queues.UpdateQueue", pb.UpdateQueueRequest(name=name, limits=asked))
-    for key in (key for key in keys if key not in has["routing_keys"]):
-        yield Change(f"bind queue {name} to {key}", "Queues.BindQueue", pb.BindQueueRequest(name=name, routing_key=key))
-    for key in (key for key in has["routing_keys"] if key not in keys):
-        unbind = pb.UnbindQueueRequest(name=name, routing_key=key)
-        yield Change(f"unbind queue {name} from {key}", "Queues.UnbindQueue", unbind)
-    sides = {side: sorted({*(queue.get(side) or [])}) for side in ("producers", "consumers")}
-    if any(sides[side] != sorted(has.get(side) or []) for side in sides):
-        access = pb.SetQueueAccessRequest(name=name, access=pb.QueueAccess(**sides))
-        yield Change(f"access list of queue {name}", "Queues.SetQueueAccess", access)
-
-
-def _limits(queue: Definition, settings: Mapping[str, str]) -> queues_pb2.QueueLimits:
-    """Return the limits of a queue. Those that are not named are the usual ones; 0 is no limit."""
-    messages, most_bytes, deliveries = (
-        int(settings.get(f"queues.{name}") or 0) if queue.get(name) is None else queue[name]
-        for name in ("messages", "bytes", "deliveries")
-    )
-    return queues_pb2.QueueLimits(
-        messages=messages or limits.QUEUE_MESSAGES_DEFAULT, bytes=most_bytes, deliveries=deliveries or None
-    )
-
-
-def _delete(current: Definitions, wanted: Definitions, caller: str) -> Iterator[Change]:
-    for name in sorted(current.queues.keys() - wanted.queues.keys()):
-        yield Change(f"delete queue {name}", "Queues.DeleteQueue", queues_pb2.DeleteQueueRequest(name=name))
-    for name in sorted(current.users.keys() - wanted.users.keys() - {caller}):
-        yield Change(f"delete user {name}", "Accounts.DeleteUser", accounts_pb2.DeleteUserRequest(username=name))
-    for name in sorted(current.roles.keys() - wanted.roles.keys()):
-        yield Change(f"delete role {name}", "Accounts.DeleteRole", accounts_pb2.DeleteRoleRequest(name=name))
-    for name in sorted(current.chosen - wanted.settings.keys()):
-        reset = admin_pb2.UpdateSettingsRequest(reset=[name])
-        yield Change(f"reset {name}, so that the members' configuration counts", "UpdateSettings", reset)
+    section.as_fields(sorted(COMMON_KEYS))
+    settings = {}
+    for name, entry in section.as_entries():
+        if isinstance(entry.value, dict | list):
+            raise entry.error("must be one value")
+        number = _parse_integer(entry.value)
+        text = "" if entry.value is None else str(entry.value if number is None else number)
+        try:
+            settings[name] = check_value(name, text)
+        except WrongSetting as error:
+            raise section.error(str(error), at=name) from error
+    return settings

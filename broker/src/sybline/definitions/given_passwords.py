@@ -12,7 +12,8 @@ import structlog
 from sybline import limits
 from sybline.auth.password_hash_text import read_password_hash
 from sybline.auth.passwords import PasswordHasher
-from sybline.definitions.file import BadDefinitions, read_password
+from sybline.definitions.file import read_password
+from sybline.definitions.model import BadDefinitions
 from sybline.definitions.takeover import DefinitionsFile
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import PasswordHash

@@ -7,6 +7,7 @@ Only what changes meanwhile can still be in the way.
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from sybline import limits
@@ -22,19 +23,27 @@ from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.clock import SystemClock
-from sybline.definitions.file import BadDefinitions, Change, Definitions, compare
+from sybline.definitions.changes import Change, compare
+from sybline.definitions.model import BadDefinitions, Definition, Definitions
 from sybline.definitions.own_client import OwnClient
 from sybline.errors import MembersTooOld
 from sybline.replication.lone_log import LoneLog
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.state_machine.commands import (
     AnyCommand,
+    Bind,
     BootstrapAdmin,
+    Caller,
+    DeclareQueue,
+    DeleteQueue,
     DeleteUser,
+    Enqueue,
+    EnqueueRun,
     OpenSession,
     PasswordHash,
     RaiseVersion,
+    Unbind,
 )
 from sybline.state_machine.replies import AnyReply
 
@@ -62,7 +71,8 @@ async def rehearse(current: Definitions, changes: Sequence[Change], *, caller: s
 
 def _find_root(current: Definitions) -> str:
     """Return a user with the role ROOT, and with no other role if there is such a user, because roles may deny."""
-    holders = {name: len(user["roles"]) for name, user in current.users.items() if ROOT in user["roles"]}
+    roles = {name: user["roles"] for name, user in current.users.items()}
+    holders = {name: (DENY in each, len(each)) for name, each in roles.items() if ROOT in each}
     return min(holders, key=holders.__getitem__)
 
 
@@ -71,7 +81,7 @@ async def _make(client: OwnClient, changes: Iterable[Change]) -> None:
         try:
             await client.call(change.method, change.request)
         except CallError as error:
-            raise BadDefinitions(f"{change.text}: {error.text}; nothing was changed") from error
+            raise BadDefinitions(f"{change.action}: {error.text}; nothing was changed") from error
         await asyncio.sleep(0)  # no call waits for anything, and a leader does this beside its other work
 
 
@@ -98,18 +108,33 @@ class _Copy:
         copyist = self.log_in(_COPYIST)
         password_hash = write_password_hash(_PASSWORD)
         users = {name: {**user, "password_hash": password_hash} for name, user in current.users.items()}
-        nothing = Definitions({}, {}, {}, current.settings)
+        caller = self._log.machine.caller_of(hash_token(copyist.token), None)
+        assert caller is not None
+        unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
+        orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
+        made = Definitions({name: self._make_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
         try:
-            await _make(copyist, compare(nothing, current._replace(users=users), delete=False, caller=_COPYIST))
+            await _make(copyist, compare(made, replace(current, users=users), delete=False, caller=_COPYIST).changes)
         except BadDefinitions as error:
             raise BadDefinitions(
                 f"no file can be tried out, because a copy refuses what the cluster has: {error}"
             ) from error
         self._hasher.pepper_ids = current.pepper_ids
         self._log.version = current.state_version
-        caller = self._log.machine.caller_of(hash_token(copyist.token), None)
-        assert caller is not None
         self._log.apply(DeleteUser(caller, _COPYIST))  # otherwise no user with ROOT would be the last one
+
+    def _make_orphan(self, caller: Caller, name: str) -> Definition:
+        """Make a dead-letter queue that has outlived its queue. It does that only with a message in it."""
+        owner = name.removesuffix(limits.DEAD_LETTER_SUFFIX)
+        for command in (
+            DeclareQueue(caller, owner, owner, size=1, retry_limit=-1, dead_letter=True),
+            Bind(caller, name, name),
+            Enqueue(caller, (name,), (EnqueueRun(0, 1, 1),), memoryview(b"-")),
+            Unbind(caller, name, name),
+            DeleteQueue(caller, owner),
+        ):
+            self._log.apply(command)
+        return {"routing_keys": [], "messages": 1, "bytes": 0}
 
     def log_in(self, user: str) -> OwnClient:
         """Return a client with a session of this user."""

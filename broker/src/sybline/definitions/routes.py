@@ -11,20 +11,27 @@ from starlette.routing import Route
 from sybline.api.error_texts import CallError, Word, build_text
 from sybline.api.validation import invalid
 from sybline.client.listing import Calling
-from sybline.definitions.applying import find_changes, look
-from sybline.definitions.file import BadDefinitions, Change, read_content
-from sybline.rest.calls import Answering, build_routes, call_method, read_body
-from sybline.rest.json_messages import read_object
+from sybline.definitions.applying import check_not_empty, look, plan_changes
+from sybline.definitions.changes import Change
+from sybline.definitions.file import FILE_VALUES_MAX, read_document
+from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import read_json
+from sybline.rest.calls import Answering, call_method, read_body
 from sybline.rest.openapi import DEFAULT_ANSWER
+from sybline.rest.operations import Operation, build_routes
 from sybline.v1 import accounts_pb2
 
 _PATH: Final = "/definitions"
+_SOURCE: Final = "definitions"  # the body, in errors
 _SWITCHES: Final = {"1": True, "true": True, "0": False, "false": False}
 
 
 def definition_routes(answering: Answering) -> Iterator[Route]:
     """Yield the routes."""
-    return build_routes({_PATH: {"GET": partial(_export, answering), "POST": partial(_apply, answering)}})
+    export = Operation(partial(_export, answering), query=("password_hashes",))
+    apply = Operation(partial(_apply, answering), query=("dry_run", "delete"), reads_body=True)
+    return build_routes({_PATH: {"GET": export, "POST": apply}})
 
 
 async def _export(answering: Answering, request: Request) -> Response:
@@ -35,24 +42,34 @@ async def _export(answering: Answering, request: Request) -> Response:
 async def _apply(answering: Answering, request: Request) -> Response:
     call = _calling(answering, request)
     await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # no stranger's body is read
-    is_only_asked, delete = _is_asked(request, "dry_run"), _is_asked(request, "delete")
-    content = read_object(await read_body(request))
+    is_dry_run, delete = _is_asked(request, "dry_run"), _is_asked(request, "delete")
     try:
-        wanted = read_content("definitions", content, _refuse_file)
-        changes = await find_changes(call, wanted, delete=delete, is_only_asked=is_only_asked)
+        wanted = _read_definitions(await read_body(request))
+        plan = await plan_changes(call, wanted, delete=delete, is_dry_run=is_dry_run)
     except BadDefinitions as error:
         cause = error.__cause__
         if isinstance(cause, CallError):
             raise _retold(cause, str(error)) from error
         raise invalid("request", "{}", Word(error)) from error
-    if not is_only_asked:
-        await _make(call, changes)
-    return JSONResponse({"changes": [change.text for change in changes]})
+    if not is_dry_run:
+        await _make(call, plan.changes)
+    warnings = {"warnings": plan.warnings} if plan.warnings else {}
+    return JSONResponse({"changes": [change.text for change in plan.changes], **warnings})
 
 
-def _refuse_file(name: str) -> bytes:
+def _read_definitions(body: bytes) -> Definitions:
+    try:
+        document = read_json(body, values_max=FILE_VALUES_MAX)
+    except DocumentError as error:
+        raise BadDefinitions(error.describe(_SOURCE)) from error
+    wanted = read_document(_SOURCE, document, _refuse_file)
+    check_not_empty(_SOURCE, wanted)
+    return wanted
+
+
+def _refuse_file(_name: str) -> bytes:
     """Refuse a password file: it would be read on the member."""
-    raise BadDefinitions(f"password_file names the file {name!r}, so give a password_hash")
+    raise BadDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
 
 
 async def _make(call: Calling, changes: list[Change]) -> None:
@@ -60,7 +77,7 @@ async def _make(call: Calling, changes: list[Change]) -> None:
         try:
             await call(change.method, change.request)
         except CallError as error:
-            text = f"{change.text}: {error.text}; {number} of {len(changes)} changes were made"
+            text = f"{change.action}: {error.text}; {number} of {len(changes)} changes were made"
             raise _retold(error, text) from error
 
 
@@ -95,11 +112,8 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
         "properties": {"queues": named, "roles": named, "users": named, "settings": settings},
         "additionalProperties": False,
     }
-    changes = {
-        "type": "object",
-        "properties": {"changes": {"type": "array", "items": {"type": "string"}}},
-        "required": ["changes"],
-    }
+    lines = {"type": "array", "items": {"type": "string"}}
+    changes = {"type": "object", "properties": {"changes": lines, "warnings": lines}, "required": ["changes"]}
     return {
         prefix + _PATH: {
             "get": {
@@ -112,7 +126,7 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
                 "operationId": f"POST {_PATH}",
                 "tags": ["by path"],
                 "parameters": [_switch("dry_run"), _switch("delete")],
-                "requestBody": {"content": {"application/json": {"schema": definitions}}},
+                "requestBody": {"required": True, "content": {"application/json": {"schema": definitions}}},
                 "responses": _answers(changes),
             },
         }

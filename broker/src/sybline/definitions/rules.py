@@ -7,7 +7,7 @@ from sybline.api.error_texts import CallError, build_text
 from sybline.api.validation import check_queue_name, check_role_document, check_routing_key, check_user_name
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.file import BadDefinitions, Definitions
+from sybline.definitions.model import BadDefinitions, Definitions
 from sybline.state_machine.commands import Permission
 
 

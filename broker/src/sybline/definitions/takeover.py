@@ -17,14 +17,16 @@ from sybline import limits
 from sybline.api.error_texts import CallError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.config.common import SettingsInForce
-from sybline.definitions.applying import find_changes
-from sybline.definitions.file import BadDefinitions, Definitions, parse_definitions, read_bytes
+from sybline.definitions.applying import plan_changes
+from sybline.definitions.file import parse_definitions, read_bytes
+from sybline.definitions.model import BadDefinitions, Definitions
 from sybline.definitions.own_client import OwnClient
 from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.rest.calls import Answering
 from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import SessionOpened
@@ -121,6 +123,8 @@ class Takeover:
         is_applied = machine.settings.adopted.get(_KEY) == file.sha256
         if is_applied or not machine.is_bootstrapped or asyncio.get_running_loop().time() < self._next_try_s:
             return
+        if not file.wanted.sections:  # harmless here, where nothing is deleted: a member starts with a placeholder
+            log.warning("definitions_file_empty", path=str(file.path))
         try:
             made = await self._make_changes(file.wanted)
         except (BadDefinitions, CallError) as error:
@@ -139,20 +143,23 @@ class Takeover:
         client = OwnClient(self._answering, source=_KEY)
         caller = await self._open_session(client.token)
         try:
-            changes = await find_changes(client.call, wanted, delete=False)
-            for change in changes:
+            plan = await plan_changes(client.call, wanted, delete=False)
+            for change in plan.changes:
                 try:
                     await client.call(change.method, change.request)
                 except CallError as error:
-                    raise BadDefinitions(f"{change.text}: {error.text}") from error
-            return [change.text for change in changes]
+                    raise BadDefinitions(f"{change.action}: {error.text}") from error
+            if plan.warnings:
+                log.warning("definitions_warnings", warnings=plan.warnings)
+            return [change.text for change in plan.changes]
         finally:
             await self._log.propose(CloseSession(caller), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     async def _open_session(self, token: str) -> Caller:
-        """Open a session of a user with the role ROOT, which always exists (U-2)."""
+        """Open a session of a user with the role ROOT that is not disabled, which always exists (U-2)."""
         machine = self._machine()
-        user = next(user.name for user in machine.users() if ROOT in user.roles)
+        roots = (user.name for user in machine.users() if ROOT in user.roles)
+        user = next(name for name in roots if machine.permits(name, Action.UNASSIGN_ROLE))
         credential = machine.credential(user)
         assert credential is not None
         command = OpenSession(user, credential.epoch, hash_token(token), new_consumer(), limits.TOKEN_MS_DEFAULT)

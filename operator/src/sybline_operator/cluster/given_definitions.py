@@ -6,7 +6,8 @@ import os.path
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from sybline.definitions.file import BadDefinitions, parse_text
+from sybline.definitions.file import parse_text
+from sybline.definitions.model import BadDefinitions
 from sybline.definitions.rules import check_rules
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import Names

@@ -1,0 +1,289 @@
+"""Compares a cluster with a file, and plans the calls that make the cluster match it. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from google.protobuf.message import Message
+
+from sybline import limits
+from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
+from sybline.state_machine.access import NOBODY
+from sybline.state_machine.accounts.roles import DENY, ROOT
+from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+
+_LIMITS: Final = ("messages", "bytes", "deliveries")
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One call that brings a cluster closer to a file."""
+
+    action: str  # such as "limits of queue orders"
+    method: str
+    request: Message = field(repr=False)  # may have a password
+    details: str = ""  # old and new values, or what a deletion destroys
+
+    @property
+    def text(self) -> str:
+        """Return the line of a diff."""
+        return f"{self.action} ({self.details})" if self.details else self.action
+
+    @property
+    def is_deletion(self) -> bool:
+        """Return whether it deletes a queue, a user or a role."""
+        return self.method.rpartition(".")[2].startswith("Delete")
+
+
+@dataclass(frozen=True, slots=True)
+class ChangePlan:
+    """The changes, in an order in which each can be made, and warnings about what the file does not do."""
+
+    changes: list[Change]
+    warnings: list[str]
+
+
+def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: str) -> ChangePlan:
+    """Return the plan that makes a cluster match a file.
+
+    Args:
+        current: The cluster.
+        wanted: The file.
+        delete: Also delete the objects that the file does not name, in the sections that it has.
+        caller: The user that makes the changes. It is not deleted.
+
+    Raises:
+        BadDefinitions: no calls can do that.
+    """
+    users = {name: [*_change_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
+    own = users.pop(caller, [])
+    changes = [
+        *_change_settings(current.settings, wanted.settings),
+        *_change_roles(current.roles, wanted.roles),
+        *(change for each in users.values() for change in each),
+        *(change for change in own if not _restricts_user(change)),
+        *_change_queues(current, wanted),
+        *(_delete_queues(current, wanted) if delete else ()),
+        *(_delete_users(current, wanted, caller) if delete else ()),
+        *(_reset_settings(current, wanted) if delete else ()),
+    ]
+    # The caller keeps its permissions for as long as it can. It must give up a role before that can be deleted.
+    last = sorted(filter(_restricts_user, own), key=_rank_restriction)
+    roles = [*_delete_roles(current, wanted)] if delete else []
+    early = [change for change in last if roles and _role_of(change) in current.roles.keys() - wanted.roles.keys()]
+    changes += [*early, *roles, *(change for change in last if change not in early)]
+    return ChangePlan(changes, [*_warn(current, wanted, delete=delete)])
+
+
+def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[str]:
+    left_out = [section for section in SECTIONS if section not in wanted.sections]
+    if delete and left_out:
+        yield f"nothing is deleted in the sections that the file leaves out or leaves blank: {', '.join(left_out)}"
+    for name, user in wanted.users.items():
+        if _stays_disabled(current.users.get(name), user):
+            yield f"user {name} stays disabled; enable it with `disabled: false` or `sybline users enable`"
+    for name, queue in wanted.queues.items():
+        if queue.get("routing_keys") == [] and name not in current.queues and wanted.find_owner(name) is None:
+            yield f"queue {name} has no routing key, but a new queue needs one: it gets its name"
+        for side in (side for side in SIDES if queue.get(side) == []):
+            yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
+
+
+def _show_names(names: Iterable[str]) -> str:
+    return f"[{', '.join(sorted({*names}))}]"
+
+
+def _show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
+    """Return the values that differ, such as `messages: 500 -> 600`; "": none does."""
+    pairs = ((key, old.get(key, "none"), new.get(key, "none")) for key in {**old, **new})
+    return "; ".join(f"{key}: {before} -> {after}" for key, before, after in pairs if before != after)
+
+
+# --- settings and roles ---
+def _change_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
+    for name, value in wanted.items():
+        if current.get(name) != value:
+            text = f"set {name} to {value or 'none'} (now {current.get(name) or 'none'})"
+            yield Change(text, "UpdateSettings", admin_pb2.UpdateSettingsRequest(values={name: value}))
+
+
+def _change_roles(current: Mapping[str, Definition], wanted: Mapping[str, Definition]) -> Iterator[Change]:
+    for name, rights in wanted.items():
+        asked = [accounts_pb2.Right(action=action, **right) for action, right in rights.items()]
+        request = accounts_pb2.PutRoleRequest(name=name, rights=asked)
+        if name not in current:
+            yield Change(f"create role {name}", "Accounts.PutRole", request)
+        elif differences := _show_differences(_show_rights(current[name]), _show_rights(rights)):
+            yield Change(f"replace role {name}", "Accounts.PutRole", request, differences)
+
+
+def _show_rights(rights: Definition) -> dict[str, str]:
+    """Return rights without differences that have no effect: order of names, repeated names, and empty lists."""
+    return {
+        f"{action} {verdict}": _show_names(names)
+        for action, right in rights.items()
+        for verdict, names in right.items()
+        if names
+    }
+
+
+# --- users ---
+def _stays_disabled(has: Definition | None, user: Definition) -> bool:
+    """Return whether a user was disabled, and the file does not know it. That may be the response to an incident."""
+    return has is not None and DENY in has["roles"] and DENY not in user.get("roles", ()) and "disabled" not in user
+
+
+def _change_user(name: str, has: Definition | None, user: Definition) -> Iterator[Change]:
+    listed = user.get("roles", [])
+    if DENY in listed and user.get("disabled") is False:
+        raise BadDefinitions(f"user {name}: `disabled: false` contradicts the role {DENY}")
+    is_disabled = DENY in listed or user.get("disabled") or _stays_disabled(has, user)
+    # Roles are assigned one by one. With DENY first, a disabled user can do nothing in between.
+    roles = [*dict.fromkeys([DENY, *listed] if is_disabled else listed)]
+    if has is None:
+        password, password_hash = user.get("password"), user.get("password_hash")
+        if not password and not password_hash:
+            raise BadDefinitions(f"user {name} is new and needs a password_file or a password_hash")
+        new = accounts_pb2.CreateUserRequest(username=name, password=password, password_hash=password_hash, roles=roles)
+        yield Change(f"create user {name} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new)
+        return
+    for role in (role for role in roles if role not in has["roles"]):
+        text = f"disable user {name}" if role == DENY else f"give user {name} the role {role}"
+        yield Change(text, "Accounts.AssignRole", accounts_pb2.AssignRoleRequest(username=name, role=role))
+    for role in sorted((role for role in has["roles"] if role not in roles), key=lambda role: role == DENY):
+        text = f"enable user {name}" if role == DENY else f"take the role {role} from user {name}"
+        yield Change(text, "Accounts.UnassignRole", accounts_pb2.UnassignRoleRequest(username=name, role=role))
+
+
+def _role_of(change: Change) -> str:
+    return getattr(change.request, "role", "")
+
+
+def _restricts_user(change: Change) -> bool:
+    return change.method == "Accounts.UnassignRole" or _role_of(change) == DENY
+
+
+def _rank_restriction(change: Change) -> int:
+    return {ROOT: 1, DENY: 2}.get(_role_of(change), 0)
+
+
+# --- queues ---
+def _change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    settings = {**current.settings, **wanted.settings}
+    usual = {key: int(settings.get(f"queues.{key}") or 0) for key in _LIMITS}
+    usual["messages"] = usual["messages"] or limits.QUEUE_MESSAGES_DEFAULT
+    for name, given in wanted.queues.items():
+        has = current.queues.get(name)
+        if wanted.find_owner(name) is not None:
+            _check_dead_letter_queue(name, given)  # its changes follow those of its queue
+        elif has is not None and ((owner := current.find_owner(name)) or not has["routing_keys"]):
+            # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
+            _check_dead_letter_queue(name, given)
+            yield from _change_dead_letter_queue(name, has, given, current.queues[owner] if owner else usual)
+        else:
+            queue = {**usual, **given, "routing_keys": [*dict.fromkeys(given.get("routing_keys") or [name])]}
+            yield from _create_queue(name, queue) if has is None else _change_queue(name, has, queue)
+            if queue.get("dead_letters"):
+                yield from _follow_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
+
+
+def _create_queue(name: str, queue: Definition) -> Iterator[Change]:
+    request = queues_pb2.CreateQueueRequest(
+        name=name,
+        routing_keys=queue["routing_keys"],
+        limits=_build_limits(queue),
+        dead_letters=queue.get("dead_letters"),
+    )
+    yield Change(f"create queue {name}", "Queues.CreateQueue", request)
+    yield from _change_access(name, {}, queue)
+
+
+def _follow_queue(name: str, owner: Definition, current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the changes of the dead-letter queue of a queue in the file. Without an entry, it stays as it is."""
+    has, given = current.queues.get(name, {}), wanted.queues.get(name)
+    if not has and given is None:
+        # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.
+        given = {"consumers": owner.get("consumers", [])}
+    if current.find_owner(name) is None:  # CreateQueue creates or adopts it, and gives it the limits of its queue
+        has = {"routing_keys": [], **has, "messages": owner["messages"], "bytes": owner["bytes"]}
+    if given is not None:
+        yield from _change_dead_letter_queue(name, has, given, owner)
+
+
+def _check_dead_letter_queue(name: str, given: Definition) -> None:
+    if given.get("deliveries") or given.get("dead_letters"):
+        raise BadDefinitions(f"queue {name} is a dead-letter queue, which has neither deliveries nor dead_letters")
+
+
+def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
+    keys = [*dict.fromkeys(given.get("routing_keys", ()))]
+    queue = {"messages": defaults["messages"], "bytes": defaults["bytes"], **given, "routing_keys": keys}
+    return _change_queue(name, has, queue)
+
+
+def _change_queue(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+    pb = queues_pb2
+    if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
+        raise BadDefinitions(f"queue {name}: dead_letters cannot change; make another queue, or delete this one first")
+    yield from _change_access(name, has, queue)  # before a new routing key brings messages
+    old, new = ({key: str(each[key]) for key in _LIMITS if each.get(key)} for each in (has, queue))
+    if differences := _show_differences(old, new):
+        update = pb.UpdateQueueRequest(name=name, limits=_build_limits(queue))
+        yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
+    bound, keys = {*has["routing_keys"]}, {*queue["routing_keys"]}
+    for key in (key for key in queue["routing_keys"] if key not in bound):
+        yield Change(f"bind queue {name} to {key}", "Queues.BindQueue", pb.BindQueueRequest(name=name, routing_key=key))
+    for key in (key for key in has["routing_keys"] if key not in keys):
+        unbind = pb.UnbindQueueRequest(name=name, routing_key=key)
+        yield Change(f"unbind queue {name} from {key}", "Queues.UnbindQueue", unbind)
+
+
+def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+    old, new = ({side: sorted({*each.get(side, ())}) for side in SIDES} for each in (has, queue))
+    if old != new:
+        differences = _show_differences(*({side: _show_side(each[side]) for side in SIDES} for each in (old, new)))
+        request = queues_pb2.SetQueueAccessRequest(name=name, access=queues_pb2.QueueAccess(**new))
+        yield Change(f"access list of queue {name}", "Queues.SetQueueAccess", request, differences)
+
+
+def _show_side(entries: list[str]) -> str:
+    if not entries:
+        return "unrestricted"
+    return "nobody" if entries == [NOBODY] else _show_names(entries)
+
+
+def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:
+    deliveries = queue.get("deliveries") or None
+    return queues_pb2.QueueLimits(messages=queue["messages"], bytes=queue["bytes"], deliveries=deliveries)
+
+
+# --- what the file does not name ---
+def _delete_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    if "queues" not in wanted.sections:
+        return
+    for name in sorted(current.queues):  # so a queue comes before its dead-letter queue
+        owner = current.find_owner(name)
+        if name in wanted.queues and owner is not None and owner not in wanted.queues:
+            raise BadDefinitions(f"the file names the dead-letter queue {name}, so it must name its queue {owner} too")
+        if name not in wanted.queues and wanted.find_owner(name) is None:
+            stored = current.stored.get(name)
+            held = f"with {stored:,} message{'s' * (stored > 1)}" if stored else ""
+            yield Change(f"delete queue {name}", "Queues.DeleteQueue", queues_pb2.DeleteQueueRequest(name=name), held)
+
+
+def _delete_users(current: Definitions, wanted: Definitions, caller: str) -> Iterator[Change]:
+    for name in sorted(current.users.keys() - wanted.users.keys() - {caller}) if "users" in wanted.sections else ():
+        request = accounts_pb2.DeleteUserRequest(username=name)
+        yield Change(f"delete user {name}", "Accounts.DeleteUser", request)
+
+
+def _delete_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    for name in sorted(current.roles.keys() - wanted.roles.keys()) if "roles" in wanted.sections else ():
+        request = accounts_pb2.DeleteRoleRequest(name=name)
+        yield Change(f"delete role {name}", "Accounts.DeleteRole", request)
+
+
+def _reset_settings(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    for name in sorted(current.chosen - wanted.settings.keys()) if "settings" in wanted.sections else ():
+        reset = admin_pb2.UpdateSettingsRequest(reset=[name])
+        yield Change(f"reset {name}, so that the members' configuration counts", "UpdateSettings", reset)

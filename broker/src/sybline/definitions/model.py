@@ -1,0 +1,132 @@
+"""The definitions of a cluster as plain data: built from the cluster's responses, and exported.
+
+queues:
+  orders: {routing_keys: [orders], messages: 100000, deliveries: 5, dead_letters: true, producers: [shop]}
+  orders-dlq: {messages: 500000, consumers: [support]}
+roles:
+  clerk: {GetMessages: {allow: ["orders*"]}}
+users:
+  shop: {roles: [clerk], password_file: shop.txt}
+settings:
+  queues.lease_s: 60
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from sybline import limits
+from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+
+Definition = dict[str, Any]
+
+SECTIONS: Final = ("queues", "roles", "users", "settings")
+SIDES: Final = ("producers", "consumers")  # of an access list
+
+
+class BadDefinitions(Exception):
+    """Definitions cannot be used. The text is one line with the place and the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Definitions:
+    """Everything, by kind and name."""
+
+    queues: dict[str, Definition]
+    roles: dict[str, Definition]
+    users: dict[str, Definition] = field(repr=False)  # with passwords or their hashes
+    settings: dict[str, str]
+    # Only of a file:
+    sections: frozenset[str] = frozenset()  # those that it has. It says nothing about the others
+    # Only of a cluster:
+    chosen: frozenset[str] = frozenset()  # the settings that an administrator set
+    stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
+    pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty: unknown
+    state_version: int = 0  # which changes all its members know
+
+    def find_owner(self, queue: str) -> str | None:
+        """Return the queue whose dead-letter queue has this name, if there is one."""
+        owner = queue.removesuffix(limits.DEAD_LETTER_SUFFIX)
+        return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
+
+    def as_content(self) -> dict[str, Any]:
+        """Return the content of a file that describes this cluster."""
+        settings = {name: _export_setting(value) for name, value in self.settings.items()}
+        queues = {}
+        for name, queue in self.queues.items():
+            owner = self.find_owner(name)
+            if owner is None:
+                # "No limit" must be written only where the settings would give the queue one.
+                queues[name] = {
+                    key: value for key, value in queue.items() if value != 0 or settings.get(f"queues.{key}")
+                }
+            elif not _is_implied(queue, self.queues[owner]):
+                queues[name] = {key: value for key, value in queue.items() if key != "deliveries" and value != []}
+        return {"queues": queues, "roles": self.roles, "users": self.users, "settings": settings}
+
+
+def _export_setting(value: str) -> str | int | float | None:
+    if re.fullmatch(r"\d+(\.\d+)?", value):
+        return float(value) if "." in value else int(value)
+    return value or None
+
+
+def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
+    """Return whether `dead_letters: true` says all about a dead-letter queue. Earlier releases reject its entry."""
+    has_own_limits = any(dead_letters[key] != owner[key] for key in ("messages", "bytes"))
+    is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
+    return not (has_own_limits or is_restricted or dead_letters["routing_keys"])
+
+
+def define(
+    queues: Iterable[queues_pb2.Queue],
+    roles: Iterable[accounts_pb2.Role],
+    users: accounts_pb2.ListUsersResponse,
+    settings: admin_pb2.ListSettingsResponse,
+) -> Definitions:
+    """Return the definitions of a cluster, without its built-in roles."""
+    queues = [*queues]
+    return Definitions(
+        queues={queue.name: _define_queue(queue) for queue in queues},
+        roles={
+            role.name: {right.action: _define_right(right) for right in role.rights}
+            for role in roles
+            if not role.built_in
+        },
+        users={user.name: _define_user(user) for user in users.users},
+        settings={setting.name: setting.value for setting in settings.settings},
+        chosen=frozenset(
+            setting.name for setting in settings.settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
+        ),
+        stored={queue.name: _count_messages(queue) for queue in queues},
+        pepper_ids=frozenset(users.pepper_ids),
+        state_version=settings.state_version,
+    )
+
+
+def _count_messages(queue: queues_pb2.Queue) -> int:
+    """Return the number of messages in a queue, in every state."""
+    counts = queue.counts
+    return counts.ready + counts.leased + counts.delayed + counts.waiting
+
+
+def _define_queue(queue: queues_pb2.Queue) -> Definition:
+    most = queue.limits
+    defined: Definition = {"routing_keys": [*queue.routing_keys], "messages": most.messages}
+    defined |= {"bytes": most.bytes, "deliveries": most.deliveries}
+    if queue.dead_letter_queue:
+        defined["dead_letters"] = True
+    for side in SIDES:
+        if entries := getattr(queue.access, side):
+            defined[side] = [*entries]
+    return defined
+
+
+def _define_user(user: accounts_pb2.User) -> Definition:
+    password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
+    return {"roles": [*user.roles], **password_hash}
+
+
+def _define_right(right: accounts_pb2.Right) -> Definition:
+    return {verdict: [*names] for verdict, names in (("allow", right.allow), ("deny", right.deny)) if names}
