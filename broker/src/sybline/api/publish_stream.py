@@ -130,10 +130,6 @@ class PublishStream:
         return sum(frame.bytes for frame in frames) >= limits.FRAMES_IN_HAND_BYTES_MAX
 
     def _take(self, raw: bytes) -> None:
-        if len(raw) > limits.MESSAGE_BYTES_MAX:
-            raise invalid(
-                "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
-            )
         closed = refuse_messages(self._log)
         if closed is not None:
             raise closed
@@ -141,6 +137,10 @@ class PublishStream:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
             raise invalid("frame", "frame is malformed") from error
+        if len(raw) > limits.MESSAGE_BYTES_MAX and not _is_single_message(request, len(raw)):
+            raise invalid(
+                "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
+            )
         first = self._check_numbers(request)
         content = read_frame(request, memoryview(data)[start:end], first, self._body_bytes_max)
         frame = _Frame(first, content, len(raw))
@@ -210,6 +210,13 @@ class PublishStream:
             # Members know the producer by now. Otherwise the client would send under another name what may be stored.
             reply = Refused(reply.reason, values=(self._confirmed, *reply.values[1:]))
         raise refusal(reply)
+
+
+def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
+    """Return whether a frame holds one message and nothing else. The body limit applies to it, not that of frames."""
+    if len(request.sizes) != 1 or len(request.routing_keys) != 1:
+        return False
+    return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
 def _encode(confirmed: int, refused: Sequence[RefusedMessages]) -> bytes:
