@@ -157,7 +157,11 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
 
 
 def test_broad_excepts_stand_only_at_the_named_edges() -> None:
-    edges = {"broker/src/sybline/api/handlers.py", "broker/src/sybline/state_machine/machine.py"}
+    edges = {
+        "broker/src/sybline/api/handlers.py",
+        "broker/src/sybline/client/handlers.py",
+        "broker/src/sybline/state_machine/machine.py",
+    }
     found = []
     for path in own_modules():
         name = str(path.relative_to(ROOT))

@@ -1,6 +1,6 @@
 """Sybline: a replicated message broker, and its Python client.
 
-    async with sybline.connect("localhost:2221", username="shop", password="…") as broker:
+    async with sybline.connect("sybline://shop:password@localhost:2221") as broker:
         await broker.publish("orders", b"hello")
 
 The client loads with its first use, so that members and `sybline.v1` start without it.
@@ -9,37 +9,63 @@ The client loads with its first use, so that members and `sybline.v1` start with
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from sybline.client.blocking import BlockingBroker
-    from sybline.client.broker import Broker, connect
-    from sybline.client.consumer import Consumer, Message
-    from sybline.client.errors import BrokerError, Closed, LoginRefused, NotAllStored, NotStored, Unavailable
+    from sybline.client.blocking import BlockingBroker as BlockingBroker
+    from sybline.client.blocking import BlockingPublisher as BlockingPublisher
+    from sybline.client.blocking_consumer import BlockingConsumer as BlockingConsumer
+    from sybline.client.blocking_consumer import BlockingMessage as BlockingMessage
+    from sybline.client.broker import Broker as Broker
+    from sybline.client.broker import SendingPublisher as SendingPublisher
+    from sybline.client.broker import connect as connect
+    from sybline.client.consumer import Consumer as Consumer
+    from sybline.client.delivery import DeadLetter as DeadLetter
+    from sybline.client.errors import AccessError as AccessError
+    from sybline.client.errors import AckError as AckError
+    from sybline.client.errors import AuthenticationError as AuthenticationError
+    from sybline.client.errors import BatchPublishError as BatchPublishError
+    from sybline.client.errors import BrokerError as BrokerError
+    from sybline.client.errors import ClosedError as ClosedError
+    from sybline.client.errors import PermissionDeniedError as PermissionDeniedError
+    from sybline.client.errors import PublishError as PublishError
+    from sybline.client.errors import UnavailableError as UnavailableError
+    from sybline.client.headers import Headers as Headers
+    from sybline.client.message import Confirmation as Confirmation
+    from sybline.client.message import Message as Message
+    from sybline.client.queue_info import QueueInfo as QueueInfo
 
-__all__ = [
-    "BlockingBroker",
-    "Broker",
-    "BrokerError",
-    "Closed",
-    "Consumer",
-    "LoginRefused",
-    "Message",
-    "NotAllStored",
-    "NotStored",
-    "Unavailable",
-    "connect",
-]
+    __version__: str
 
 _MODULES = {
-    "BlockingBroker": "blocking",
-    "Broker": "broker",
-    "connect": "broker",
-    "Consumer": "consumer",
-    "Message": "consumer",
+    name: module
+    for module, names in {
+        "blocking": "BlockingBroker BlockingPublisher",
+        "blocking_consumer": "BlockingConsumer BlockingMessage",
+        "broker": "Broker SendingPublisher connect",
+        "consumer": "Consumer",
+        "delivery": "DeadLetter",
+        "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
+        "PermissionDeniedError PublishError UnavailableError",
+        "headers": "Headers",
+        "message": "Confirmation Message",
+        "queue_info": "QueueInfo",
+    }.items()
+    for name in names.split()
 }
 
 
+def __dir__() -> list[str]:
+    return sorted({*globals(), *_MODULES, "__version__"} - {"TYPE_CHECKING", "Any"})
+
+
 def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module 'sybline' has no attribute {name!r}")
     from importlib import import_module
 
-    return getattr(import_module(f"sybline.client.{_MODULES.get(name, 'errors')}"), name)
+    if name == "__version__":
+        return import_module("importlib.metadata").version("sybline")
+    if name[:1].isupper() or name == "__all__":  # `from sybline import limits` asks here too, and needs no client
+        old_names = import_module("sybline.client.compat").CLASSES
+        if name == "__all__":
+            return sorted((*_MODULES, *old_names))
+        name = old_names.get(name, name)
+    if name not in _MODULES:
+        raise AttributeError(f"module 'sybline' has no attribute {name!r}")
+    return getattr(import_module(f"sybline.client.{_MODULES[name]}"), name)

@@ -14,6 +14,7 @@ import sybline.testing
 from tests.support.python_client import WAIT_S
 
 LINES_MAX = 1_000  # of a call; one has less than 200
+TRACED = ("blocking.py", "blocking_consumer.py", "loop_thread.py")
 
 
 def fail(_: object) -> None:
@@ -42,7 +43,7 @@ def is_interrupted(call: Callable[[], object], at: int) -> bool:
 
     def trace(frame: FrameType, event: str, argument: object) -> Any:
         nonlocal lines
-        if not ("asyncio" in frame.f_code.co_filename or frame.f_code.co_filename.endswith("blocking.py")):
+        if not ("asyncio" in frame.f_code.co_filename or frame.f_code.co_filename.endswith(TRACED)):
             return trace
         lines += event == "line"
         if event == "line" and lines == at:

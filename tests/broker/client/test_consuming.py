@@ -11,7 +11,8 @@ import pytest
 import sybline
 from sybline.api.consume_stream import LEASE_MS
 from sybline.api.server import ApiServer
-from sybline.client import consumer
+from sybline.client import consumer, subscription
+from sybline.client import message as message_module
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.supply import PREFETCH
@@ -50,7 +51,7 @@ async def test_a_consumer_has_no_more_bytes_than_it_asked_for_but_gets_each_mess
 
 
 async def test_a_wrong_number_for_a_queue_is_refused_by_its_name(broker: sybline.Broker) -> None:
-    for option, number in (("size", -1), ("size", "5"), ("retry_limit", -2), ("retry_limit", 2**32)):
+    for option, number in (("max_messages", -1), ("max_messages", "5"), ("max_attempts", 2**32)):
         options: dict[str, Any] = {option: number}
         with pytest.raises(ValueError, match=f"{option} must be a whole number from 0 to 4294967295, not {number!r}"):
             await broker.create_queue("z", **options)
@@ -117,7 +118,7 @@ async def test_a_message_that_is_given_back_for_later_comes_then_and_holds_up_no
         await broker.publish("q", body)
     async with broker.consume("q", prefetch=4) as consumer:
         first, second, third = [await anext(consumer) for _ in range(3)]
-        with pytest.raises(ValueError, match="after_s must be from 0 to 604800, not -1"):
+        with pytest.raises(ValueError, match="delay must be from 0 to 604800, not -1"):
             first.give_back(after_s=-1)
         for message, after_s in ((third, 3), (first, 3), (second, 5)):
             message.give_back(after_s=after_s)
@@ -274,7 +275,7 @@ async def test_a_program_that_ends_in_the_middle_of_a_message_is_no_failed_attem
 async def test_a_message_whose_work_a_program_gives_up_is_a_failed_attempt(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(consumer, "INTERRUPTED_S", 0.0)
+    monkeypatch.setattr(message_module, "INTERRUPTED_S", 0.0)
     await broker.publish("q", b"x")
     messages = broker.consume("q")
     await cancel_work(messages)
@@ -343,7 +344,7 @@ async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twi
 async def test_a_consumer_whose_streams_break_and_serve_in_turn_pauses_no_longer_each_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(consumer, "PAUSE_S", (0.001, 3_600.0))  # twice as long after each of 30 streams: for ever
+    monkeypatch.setattr(subscription, "PAUSE_S", (0.001, 3_600.0))  # twice as long after each of 30 streams: for ever
     member = MemoryMember()
     broker = Broker(Access(("memory:0",), USER, "", token=USER), open_channel=lambda *_: member)
     async with asyncio.timeout(2 * WAIT_S), broker:

@@ -2,149 +2,255 @@
 
 import asyncio
 import os
-from collections.abc import Iterable
-from dataclasses import dataclass
+import warnings
+from collections.abc import Generator, Iterable
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Final, NoReturn
-from urllib.parse import SplitResult, unquote, urlsplit
-from weakref import WeakSet
+from typing import Any, Final, NoReturn
+from urllib.parse import SplitResult, urlsplit
+from weakref import finalize
 
+import grpc
+
+from sybline import limits
 from sybline.addresses import parse_member_address
+from sybline.client import compat, url
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.blocking import BlockingBroker
-from sybline.client.connection import PATIENCE_S, Connection, OpenChannel
-from sybline.client.consumer import Consumer, Subscription
-from sybline.client.errors import BrokerError
+from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, PATIENCE_S, Connection, OpenChannel
+from sybline.client.consumer import Consumer, check_prefetch
+from sybline.client.errors import BrokerError, PublishError, is_passing, is_too_large, read_reason
 from sybline.client.headers import NO_HEADERS, Headers
+from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
 from sybline.client.publisher import Publisher
-from sybline.v1 import mq_pb2, queues_pb2
+from sybline.client.queue_info import QueueInfo
+from sybline.client.resources import Resources
+from sybline.client.subscription import Subscription
+from sybline.client.timeouts import check_timeout
+from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 from sybline.white_space import trim
 
 URL_VARIABLE: Final = "SYBLINE_URL"
 _PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret
 _DEFAULT_URL: Final = "sybline://sybline@localhost"
-_SIZE: Final = 100_000
-_NUMBER_MAX: Final = 2**32 - 1  # in the messages of the API
+# A publish with an idempotency key is not retried when the cluster may have forgotten the key (P-8).
+_KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_DEADLINE_S_MAX
 
 
-@dataclass(frozen=True, slots=True)
-class QueueFacts:
-    """A queue, as `Broker.look_up` found it."""
+class Broker(compat.BrokerAliases):
+    """A cluster, whichever member answers. Await it or use it as a context, and close it.
 
-    ready: int  # messages that a consumer could have now
-    retry_limit: int | None  # at which failed attempt a message leaves the queue; None: it comes back without end
+    Each call has a `timeout`: the seconds for the whole call, with its retries. None stands for the broker's timeout.
+    When it has passed, the call raises `UnavailableError`.
+    """
 
+    @compat.accepts("patience_s")
+    def __init__(self, access: Access, *, timeout: float = PATIENCE_S, open_channel: OpenChannel | None = None) -> None:
+        self._access = access
+        self._timeout = check_timeout(timeout)
+        self._open_channel = open_channel
+        self._connection = Connection(access, open_channel=open_channel, is_monitored=True)
+        self._resources = Resources(self._connection, timeout)
+        self._publisher = self._resources.publisher
+        finalize(self, _abandon, self._resources, self._describe()).atexit = False
 
-class Broker:
-    """A cluster, whichever member answers. Use it as a context, or close it."""
+    def _describe(self) -> str:
+        return f"{self._access.user}@{','.join(self._access.addresses)}"
 
-    def __init__(
-        self, access: Access, *, patience_s: float = PATIENCE_S, open_channel: OpenChannel | None = None
+    def __repr__(self) -> str:
+        state = "closed" if self._connection.is_closed else "connected" if self.is_connected else "disconnected"
+        return f"<Broker {self._describe()} {state}>"
+
+    def _copy(self) -> "Broker":
+        """Return a new broker for the same cluster and user."""
+        return Broker(self._access, timeout=self._timeout, open_channel=self._open_channel)
+
+    @property
+    def is_connected(self) -> bool:
+        """Return whether a member with a leader responded to the latest attempt. It does no I/O, so probes may ask."""
+        connection = self._connection
+        is_usable = not (connection.is_closed or connection.is_login_rejected or connection.is_inherited)
+        return is_usable and connection.status.is_connected
+
+    async def open(self, *, timeout: float | None = None) -> "Broker":
+        """Log in and return this broker, as `await broker` does. If the login fails, the broker is closed.
+
+        Raises:
+            AuthenticationError: the user name or the password is wrong.
+        """
+        try:
+            await self._connection.session(self._timeout_s(timeout))
+        except (BrokerError, asyncio.CancelledError):
+            await self.close()
+            raise
+        return self
+
+    async def ping(self, *, timeout: float | None = None) -> None:
+        """Return once the cluster has responded to a call that needs its leader."""
+        await self._call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(), timeout)
+
+    async def publish(
+        self,
+        key: str,
+        body: Body,
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
     ) -> None:
-        self._connection = Connection(access, patience_s=patience_s, open_channel=open_channel)
-        self._patience_s = patience_s
-        self._publisher = Publisher(self._connection, self._patience_s)
-        self._subscriptions: WeakSet[Subscription] = WeakSet()  # of all consumers
+        """Return once the message is fsynced on a majority of members. Concurrent publishes are batched.
 
-    async def publish(self, key: str, body: bytes, headers: Headers = NO_HEADERS) -> None:
-        """Return once the message is safe: fsynced on a majority of members.
-
-        Many tasks may publish at once: their messages travel together. `headers`: names with strings or bytes, which
-        consumers get with the body.
-
-        Raises:
-            NotStored: refused, for instance because no queue has this routing key.
-            Unavailable: no member confirmed it in time.
-        """
-        await self._publisher.publish(key, body, headers)
-
-    async def publish_many(self, key: str, bodies: Iterable[bytes], headers: Headers = NO_HEADERS) -> None:
-        """Return once all messages of a list are safe. `headers` are those of each.
+        Args:
+            key: The routing key.
+            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            headers: Strings or bytes by name, which consumers get with the body.
+            timeout: Seconds for the whole call.
+            idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
+                may be repeated after any error. Such a message is not batched, and cannot have headers.
 
         Raises:
-            NotAllStored: some were not confirmed. `errors` has the error of each, by its place in the list.
+            PublishError: the message was rejected, for instance because no queue has this routing key.
+            UnavailableError: no member confirmed it in time. `outcome_unknown` says whether it may be stored.
         """
-        await self._publisher.publish_many(key, bodies, headers)
+        if idempotency_key is None:
+            return await self._publisher.publish(key, body, headers, timeout=timeout)
+        check_idempotency_key(idempotency_key)
+        if headers:
+            raise ValueError("a message with an idempotency_key cannot have headers: members do not support that")
+        check_key(key)
+        request = mq_pb2.MessageInfo(routingKey=key, data=(data := to_bytes(body)))
+        check_size(len(data))
+        await self._connection.call(
+            "SubmitMessage",
+            request,
+            more=((IDEMPOTENCY_KEY, idempotency_key),),
+            timeout_s=min(self._timeout_s(timeout), _KEYED_PUBLISH_S_MAX),
+            rejection=_find_publish_error,
+        )
+        return None
+
+    async def publish_many(
+        self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
+    ) -> None:
+        """Return once all messages are fsynced on a majority of members.
+
+        Args:
+            key: The routing key.
+            bodies: The messages, in order.
+            headers: The headers of each message.
+            timeout: Seconds for the whole call.
+
+        Raises:
+            BatchPublishError: some were not confirmed. `errors` has the error of each, by its index.
+        """
+        await self._publisher.publish_many(key, bodies, headers, timeout=timeout)
 
     def publisher(self) -> "SendingPublisher":
         """Return a publisher that sends without waiting: `async with broker.publisher() as orders`."""
-        return SendingPublisher(self._connection, self._patience_s)
+        publisher = SendingPublisher(self)
+        self._resources.publishers.add(publisher)
+        return publisher
 
     def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> Consumer:
         """Return the messages of a queue, as they come. Several consumers share the queue.
 
-        `prefetch`: how many messages may be here and not answered yet. None: as many as the program handles in a
-        twentieth of a second, or works on at a time, up to 100. `prefetch_bytes`: no further one comes while these have
-        so many bytes; 0: there is no such limit.
+        Args:
+            queue: Its name.
+            prefetch: How many unacked messages the consumer may hold. Default: as many as the program handles in a
+                twentieth of a second, or works on at a time, up to 100.
+            prefetch_bytes: No further message comes while the unacked ones have so many bytes. 0: no such limit.
         """
-        consumer = Consumer(self._connection, queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes)
-        self._subscriptions.add(consumer.subscription)
-        return consumer
+        if prefetch is not None:
+            check_prefetch(prefetch, least=1)
+        if prefetch_bytes < 0:
+            raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
+        subscription = Subscription(self._connection, queue, prefetch, prefetch_bytes, self._timeout)
+        self._resources.subscriptions.add(subscription)
+        return Consumer(subscription, self)
 
+    @compat.accepts("size", "retry_limit")
     async def create_queue(
-        self, name: str, *, key: str = "", size: int = _SIZE, retry_limit: int = 0, dead_letters: bool = False
+        self,
+        name: str,
+        *,
+        key: str = "",
+        max_messages: int = limits.QUEUE_MESSAGES_DEFAULT,
+        max_attempts: int = 0,
+        dead_letters: bool = False,
+        timeout: float | None = None,
     ) -> None:
-        """Create a queue, unless the same one is there.
+        """Create a queue, unless the same one exists.
 
-        `key`: the routing key, its name unless given. `retry_limit`: at which failed attempt a message leaves the
-        queue; it moves to the dead letters, or is deleted if there are none. 0: at the first with `dead_letters`, and
-        never without.
+        Args:
+            name: Its name.
+            key: Its routing key. Default: its name.
+            max_messages: With so many messages it is full, and rejects further ones.
+            max_attempts: At this failed attempt a message moves to the dead-letter queue, or is deleted if there is
+                none. 0: at the first with `dead_letters`, and never without.
+            dead_letters: Also create the dead-letter queue `NAME-dlq`.
+            timeout: Seconds for the whole call.
         """
-        for option, number in (("size", size), ("retry_limit", retry_limit)):
-            if not isinstance(number, int) or not 0 <= number <= _NUMBER_MAX:
-                raise ValueError(f"{option} must be a whole number from 0 to {_NUMBER_MAX}, not {number!r}")
-        await self._connection.call(
-            "CreateQueue",
-            mq_pb2.QueueInfo(
-                routingKey=key or name, name=name, size=size, retryLimit=retry_limit, hasDLQueue=dead_letters
-            ),
+        for option, number in (("max_messages", max_messages), ("max_attempts", max_attempts)):
+            if not isinstance(number, int) or not 0 <= number <= limits.QUEUE_NUMBER_MAX:
+                raise ValueError(f"{option} must be a whole number from 0 to {limits.QUEUE_NUMBER_MAX}, not {number!r}")
+        request = mq_pb2.QueueInfo(
+            routingKey=key or name, name=name, size=max_messages, retryLimit=max_attempts, hasDLQueue=dead_letters
         )
+        await self._call("CreateQueue", request, timeout)
 
-    async def delete_queue(self, name: str) -> None:
+    async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages, if there is one."""
         try:
-            await self._connection.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=name))
+            await self._call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=name), timeout)
         except BrokerError as error:
             if error.reason != "QUEUE_NOT_FOUND":  # otherwise an earlier attempt may have deleted it
                 raise
 
-    async def bind(self, queue: str, key: str) -> None:
+    async def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
         """Let a queue have the messages of a further routing key, too. Each message enters all queues of its key."""
-        await self._connection.call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key))
+        await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
 
-    async def unbind(self, queue: str, key: str) -> None:
+    async def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
         """Undo `bind`."""
-        await self._connection.call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key))
+        await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
 
-    async def purge(self, queue: str) -> int:
+    async def purge(self, queue: str, *, timeout: float | None = None) -> int:
         """Remove the messages of a queue but for those that consumers hold, and return their number."""
-        request = queues_pb2.PurgeQueueRequest(name=queue, all=True)
-        answer = await self._connection.call("Queues.PurgeQueue", request)
+        answer = await self._call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name=queue, all=True), timeout)
         return int(answer.purged)
 
-    async def look_up(self, queue: str) -> QueueFacts:
-        """Return what a queue has, and when messages leave it.
+    async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
+        """Return the message counts and the limits of a queue.
 
         Raises:
             BrokerError: there is no such queue.
         """
-        answer = await self._connection.call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue))
-        limits = answer.queue.limits
-        retry_limit = int(limits.deliveries) if limits.HasField("deliveries") else None
-        return QueueFacts(int(answer.queue.counts.ready), retry_limit)
+        found = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue), timeout)).queue
+        max_attempts = int(found.limits.deliveries) if found.limits.HasField("deliveries") else None
+        counts = found.counts
+        return QueueInfo(counts.ready, max_attempts, counts.leased, counts.delayed, found.limits.messages)
+
+    async def _call(self, method: str, request: object, timeout: float | None) -> Any:
+        return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout))
+
+    def _timeout_s(self, timeout: float | None) -> float:
+        return self._timeout if timeout is None else check_timeout(timeout)
 
     def blocking(self) -> BlockingBroker:
         """Return this broker for a program without asyncio: `with sybline.connect(…).blocking() as broker`."""
         return BlockingBroker(self)
 
     async def close(self) -> None:
-        """Send what is on its way, end all consumers, log out, and close the connection."""
-        try:
-            await asyncio.gather(*(subscription.close() for subscription in list(self._subscriptions)))
-            await self._publisher.close()
-        finally:
-            await self._connection.close()
+        """Send what is buffered, end all consumers, log out, and close the connection.
+
+        Raises:
+            BrokerError: a message passed to a publisher's `send` was not confirmed, and nothing has raised that yet.
+        """
+        await self._resources.close()
+
+    def __await__(self) -> Generator[Any, None, "Broker"]:
+        return self.open().__await__()
 
     def __enter__(self) -> NoReturn:
         raise TypeError("without asyncio, write `with sybline.connect(…).blocking() as broker`; with it, `async with`")
@@ -152,12 +258,7 @@ class Broker:
     def __exit__(self, *_: object) -> None: ...  # Python looks for it before it calls `__enter__`
 
     async def __aenter__(self) -> "Broker":
-        try:
-            await self._connection.session()
-        except (BrokerError, asyncio.CancelledError):
-            await self.close()
-            raise
-        return self
+        return await self.open()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -168,6 +269,10 @@ class Broker:
 class SendingPublisher(Publisher):
     """A publisher for a block of code: it ends when everything is stored, or raises what went wrong."""
 
+    def __init__(self, broker: Broker) -> None:
+        super().__init__(broker._connection, broker._timeout)
+        self._broker = broker  # a broker that nothing refers to closes
+
     async def __aenter__(self) -> "SendingPublisher":
         return self
 
@@ -177,40 +282,91 @@ class SendingPublisher(Publisher):
         await self.close()
 
 
+def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
+    """Return the exception for a call that rejected its message, as a stream would; None: the call itself failed."""
+    reason, text = read_reason(error), error.details() or ""
+    if is_too_large(error):
+        return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
+    if reason.startswith("QUEUE_") or not (reason in ("", NO_SESSION) or is_passing(error)):
+        return PublishError(text, reason, retryable=is_passing(error))
+    return None
+
+
+_closing: set["asyncio.Task[None]"] = set()  # the loop alone would not keep them
+
+
+def _abandon(resources: Resources, description: str) -> None:
+    """Close a broker that the program has dropped. Any thread may call this."""
+    connection = resources.connection
+    if connection.own_loop is None or connection.is_closed or connection.is_inherited:
+        return
+
+    def close() -> None:
+        task = asyncio.create_task(resources.close_abandoned())
+        _closing.add(task)
+        task.add_done_callback(_closing.discard)
+
+    with suppress(RuntimeError):  # the loop has ended, and with it the streams
+        connection.own_loop.call_soon_threadsafe(close)
+    warnings.warn(f"unclosed Sybline broker {description}", ResourceWarning, stacklevel=3)
+
+
+@compat.accepts("patience_s")
 def connect(
     *addresses: str,
     username: str = "",
     password: str = "",
     ca: Path | str | None = None,
     certificate: tuple[Path | str, Path | str] | None = None,
-    patience_s: float = PATIENCE_S,
+    timeout: float = PATIENCE_S,
 ) -> Broker:
-    """Return a broker to use as a context.
+    """Return a broker. Await it, use it with `async with`, or call its `blocking` method.
 
-    `addresses`: "host:port" of any members. Without them, the variable SYBLINE_URL has them, the user and the password,
-    as in `sybline://shop:password@orders-0:2221,orders-1:2221`. `ca`: a PEM file; turns TLS on. `certificate`: PEM
-    files of a certificate and its key, if members ask for one. `patience_s`: how long to look for a member that serves.
+    Args:
+        addresses: One URL, as in `sybline://shop:password@orders-0:2221,orders-1:2221`, or "host:port" of any members.
+            Default: the URL in the variable SYBLINE_URL.
+        username: Overrides the user of the URL. Default: "sybline".
+        password: Overrides the password of the URL. Default: the variable SYB_PASSWORD.
+        ca: A PEM file with the CAs of the members' certificates. It turns TLS on.
+        certificate: PEM files of a client certificate and its key, if members ask for one.
+        timeout: Seconds that a call may take, with its retries while no member is available. Default: 60. With 0, a
+            call is not retried; with `math.inf`, it is retried for ever.
 
     Raises:
-        ValueError: an address or the variable is wrong, a file cannot be read or used, or there is no password.
+        ValueError: an address or the URL is wrong, a file cannot be read or used, or there is no password.
     """
     if certificate and ca is None:
         raise ValueError("a certificate needs ca=…, the CAs of the members' certificates: without it there is no TLS")
-    is_complete = addresses and username and password
-    given = "" if is_complete else trim(os.environ.get(URL_VARIABLE, ""))
-    url = parse_url(given or _DEFAULT_URL, name=URL_VARIABLE)
-    hosts = addresses or tuple(url.netloc.rpartition("@")[2].split(","))
-    password = password or unquote(url.password or "") or os.environ.get(_PASSWORD_VARIABLE, "")
+    given = _read_addresses(addresses, has_login=bool(username and password))
+    password = password or given.password or os.environ.get(_PASSWORD_VARIABLE, "")
     access = Access(
-        tuple(map(parse_member_address, hosts)),
-        trim(username) or unquote(url.username or "sybline"),
+        given.addresses,
+        trim(username) or given.username or "sybline",
         trim(password),
         tls=None if ca is None else _load_certificates(ca, certificate),
         untrimmed_password=password,
     )
     if not access.password:
         raise ValueError(f"no password: pass password=…, or set {_PASSWORD_VARIABLE} or {URL_VARIABLE}")
-    return Broker(access, patience_s=patience_s)
+    return Broker(access, timeout=timeout)
+
+
+def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
+    """Return the members that `connect` was given, with the login of their URL or of the variable."""
+    for address in addresses:
+        if not isinstance(address, str):
+            raise TypeError(f"an address must be a string, not {type(address).__name__}")
+    if any(map(url.is_url, addresses)):
+        if len(addresses) > 1:
+            raise ValueError("pass one URL, and separate its members by commas: sybline://USER:PASSWORD@HOST,HOST")
+        return url.parse_url(addresses[0], name="the URL")
+    variable = "" if addresses and has_login else trim(os.environ.get(URL_VARIABLE, ""))
+    found = url.parse_url(variable or _DEFAULT_URL, name=URL_VARIABLE)
+    return url.Url(tuple(map(parse_member_address, addresses)) or found.addresses, found.username, found.password)
+
+
+def __getattr__(name: str) -> Any:
+    return compat.find_old_class(name, globals())
 
 
 def parse_url(text: str, *, name: str) -> SplitResult:
@@ -219,13 +375,13 @@ def parse_url(text: str, *, name: str) -> SplitResult:
     Raises:
         ValueError: it is none. The error does not repeat the text, because a password is in it.
     """
-    url = urlsplit(text)
-    if url.scheme != "sybline" or not url.netloc or url.path.strip("/") or url.query or url.fragment:
+    parts = urlsplit(text)
+    if parts.scheme != "sybline" or not parts.netloc or parts.path.strip("/") or parts.query or parts.fragment:
         raise ValueError(
             f"{name} must be like sybline://USER:PASSWORD@HOST:2221,HOST:2221; in the password, characters "
             "such as @ / # ? are written as %40 %2F %23 %3F"
         )
-    return url
+    return parts
 
 
 def _load_certificates(ca: Path | str, certificate: tuple[Path | str, Path | str] | None) -> Certificates:

@@ -51,6 +51,14 @@ class Call(ABC):
         await self._send(None)
 
     @abstractmethod
+    async def wait_for_connection(self) -> None:
+        """Return once the call has reached a member.
+
+        Raises:
+            InvalidStateError: the call is over; `read` says why.
+        """
+
+    @abstractmethod
     async def _send(self, message: bytes | None) -> None: ...
 
     @abstractmethod

@@ -2,23 +2,29 @@
 
 import asyncio
 import base64
-import gc
 import math
-import os
 import random
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import cache
+from functools import partial
 from threading import get_ident
 from typing import Any, Final, NamedTuple, TypeVar
-from weakref import WeakSet
 
 import grpc
 
-from sybline import limits
+from sybline.client import channels, forks
 from sybline.client.access import Access
-from sybline.client.errors import BrokerError, Closed, Unavailable, from_rpc, is_passing, read_reason
-from sybline.v1 import accounts_pb2_grpc, admin_pb2_grpc, mq_pb2, mq_pb2_grpc, queues_pb2_grpc
+from sybline.client.errors import (
+    BrokerError,
+    ClosedError,
+    UnavailableError,
+    from_rpc,
+    is_outcome_unknown,
+    is_passing,
+    read_reason,
+)
+from sybline.client.status import Status
+from sybline.v1 import accounts_pb2, accounts_pb2_grpc, admin_pb2_grpc, mq_pb2, mq_pb2_grpc, queues_pb2_grpc
 
 T = TypeVar("T")
 Metadata = tuple[tuple[str, str], ...]
@@ -26,6 +32,7 @@ OpenChannel = Callable[[str, Access], Any]  # to the member at an address, with 
 PAUSE_S: Final = (0.05, 1.0)  # after the first failure in a row, and at most
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
+PROBE_S: Final = 5.0
 PATIENCE_S: Final = 60.0
 NO_SESSION: Final = "UNAUTHENTICATED"  # the reason of a member that does not know the session, or not any more
 IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # in the metadata: a message with the same key is stored once
@@ -33,23 +40,8 @@ IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # in the metadata: a message wit
 _IN_LOG: Final = ("syb-session-in-log", "true")
 REPEATED: Final = ("syb-repeated", "true")  # GetMessages begins with the messages that the session leases already
 _CALL_S_MIN: Final = 0.001
-_HEAP_BYTES: Final = 4 * limits.MIB  # more than a frame has
+_GRACE_S: Final = 0.1  # after a deadline, so that the attempt under way fails first, with its own reason
 _SESSION_KEYS: Final = ("username", "syb-token")  # in the headers of the answer to a login
-_THIS_MACHINE: Final = ("localhost:", "127.", "[::1]:")  # never reached through a proxy
-# A lost node closes no connection. Without pings, calls to it would fail for a quarter of an hour.
-KEEPALIVE: Final = (
-    ("grpc.keepalive_time_ms", limits.CLIENT_PING_MS_MIN),
-    ("grpc.keepalive_timeout_ms", 5_000),  # in which the system must acknowledge what was sent
-    ("grpc.http2.ping_timeout_ms", 5_000),  # in which the member must answer a ping
-    ("grpc.http2.max_pings_without_data", 0),  # no limit: a consumer may wait for its next message for long
-)
-_OPTIONS: Final = (
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.max_receive_message_length", -1),  # the cluster's own limit may be raised
-    *KEEPALIVE,
-)
 
 
 class SessionChannel(NamedTuple):
@@ -57,6 +49,13 @@ class SessionChannel(NamedTuple):
 
     channel: grpc.aio.Channel
     metadata: Metadata
+
+
+class _Deadline(NamedTuple):
+    """The limits of one call, on the clock of the loop."""
+
+    retry_until_s: float  # no further round of attempts begins after this
+    ends_s: float  # the attempt under way is cut off at this
 
 
 class Connection:
@@ -70,16 +69,18 @@ class Connection:
         call_s: float = CALL_S,
         is_in_order: bool = False,
         open_channel: OpenChannel | None = None,
+        is_monitored: bool = False,
     ) -> None:
         """`patience_s`: how long to look for a member that serves; each is tried at least once. `call_s`: the longest
         time of one call. `is_in_order`: begin with the first address, otherwise with any, so that clients spread.
-        `open_channel`: None for channels of the gRPC library.
+        `open_channel`: None for channels of the gRPC library. `is_monitored`: probe the cluster in the background, and
+        log outages.
         """
         self._access = access
         self._addresses = access.addresses
         self._patience_s = patience_s
         self._call_s = call_s
-        self._open_channel = open_channel or _open_channel
+        self._open_channel = open_channel or channels.open_channel
         self._at = 0 if is_in_order else random.randrange(len(self._addresses))
         self._members: dict[str, _Member] = {}
         self._metadata: Metadata | None = None  # shows the session
@@ -87,66 +88,144 @@ class Connection:
         self._logging_in = asyncio.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None  # the first one that used this
         self._thread = 0  # in which it runs
-        self._is_closed = False
-        _connections.add(self)
+        self._process = 0  # that has this thread
+        self.is_closed = False
+        self._is_monitored = is_monitored
+        self.status = Status(is_logged=is_monitored)
+        self.is_login_rejected = False
+        channels.channel_owners.add(self)
 
-    async def close(self) -> None:
-        """Log out and close. Streams and calls that still use the connection fail with `Closed`."""
+    async def close(self, timeout_s: float = LOG_OUT_S) -> None:
+        """Log out and close. Streams and calls that still use the connection fail with `ClosedError`."""
         metadata, self._metadata = self._metadata, None
-        logging_out = self._member().method("LogOut") if metadata and self.has_own_session else None
-        self._is_closed = True
+        may_log_out = metadata and self.has_own_session and not self.status.is_failing  # it would only add a wait
+        logging_out = self._member().method("LogOut") if may_log_out else None
+        self.is_closed = True
         try:
+            await self.status.stop()
             if logging_out is not None:
                 with suppress(grpc.aio.AioRpcError):  # the session ends by itself
-                    await logging_out(mq_pb2.LogOutRequest(), metadata=metadata, timeout=LOG_OUT_S)
+                    await logging_out(mq_pb2.LogOutRequest(), metadata=metadata, timeout=min(timeout_s, LOG_OUT_S))
         finally:
             while self._members:
                 await self._members.popitem()[1].channel.close()
 
     def loop(self) -> asyncio.AbstractEventLoop:
         """Return the event loop. Raise RuntimeError in another one than the first: gRPC would never answer there."""
-        if self._loop is not None and self._thread == get_ident() and self._loop.is_running():
-            return self._loop  # a thread runs one loop at a time; to ask for it takes a system call before Python 3.12
+        loop = self._loop
+        if loop is not None and self._thread == get_ident() and self._process == forks.process and loop.is_running():
+            return loop  # a thread runs one loop at a time; to ask for it takes a system call before Python 3.12
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._loop, self._thread = loop, get_ident()
-        elif self._loop is not loop:
+            self._loop, self._thread, self._process = loop, get_ident(), forks.check()
+            if self._is_monitored and not self.is_closed:
+                self.status.start(self._probe)
+        self.check_process()
+        if self._loop is not loop:
             raise RuntimeError("this broker belongs to another event loop: connect in each one")
         return loop
 
-    async def session(self) -> SessionChannel:
+    @property
+    def own_loop(self) -> asyncio.AbstractEventLoop | None:
+        """Return the event loop that has used this, or None. Any thread may ask."""
+        return self._loop
+
+    @property
+    def is_inherited(self) -> bool:
+        """Return whether a process that forked this one has used the connection."""
+        return self._process not in (0, forks.check())
+
+    def check_process(self) -> None:
+        """Raise RuntimeError if a process that forked this one has used the connection."""
+        if self.is_inherited:
+            raise RuntimeError("this broker belongs to another event loop, in the parent process: connect again here")
+
+    async def session(self, timeout_s: float | None = None) -> SessionChannel:
         """Return a channel to a member, and the metadata that shows the session. Log in if there is none.
 
-        Raises:
-            LoginRefused: the password is wrong.
-            Unavailable: no member serves within the patience.
-            Closed: `close` was called.
-        """
-        self.loop()
-        async with self._logging_in:
-            if self._metadata is None:
-                await self._patiently(self._log_in_or_move_on)
-            assert self._metadata is not None
-            return SessionChannel(self._member().channel, self._metadata)
+        `timeout_s` is as in `call`.
 
-    async def call(self, method: str, request: Any, *, more: Metadata = (), at: str = "") -> Any:
+        Raises:
+            AuthenticationError: the password is wrong.
+            UnavailableError: no member accepted the login in time.
+            ClosedError: `close` was called.
+        """
+        return await self._session(self._deadline(timeout_s))
+
+    async def _session(self, deadline: _Deadline) -> SessionChannel:
+        try:
+            async with asyncio.timeout_at(deadline.ends_s + _GRACE_S), self._logging_in:
+                if self._metadata is None:
+                    await self._retry(partial(self._log_in_or_move_on, deadline.ends_s), deadline)
+                assert self._metadata is not None
+                return SessionChannel(self._member().channel, self._metadata)
+        except TimeoutError:  # another task is logging in, with a later deadline
+            raise self._unavailable(None) from None
+
+    async def call(
+        self,
+        method: str,
+        request: Any,
+        *,
+        more: Metadata = (),
+        at: str = "",
+        timeout_s: float | None = None,
+        rejection: Callable[[grpc.aio.AioRpcError], BrokerError | None] = lambda _: None,
+    ) -> Any:
         """Make a call that may be repeated, until it succeeds.
 
-        `more`: metadata besides that of the session. `at`: the address of a certain member.
+        Args:
+            method: A method of the original API or of Admin, or `Service.Method`.
+            request: Its request.
+            more: Metadata besides that of the session.
+            at: The address of a certain member.
+            timeout_s: Seconds for the whole call, with its login and all attempts. 0: try each member once. None:
+                begin attempts for `patience_s`, and give each of them `call_s`.
+            rejection: Returns the exception for an error that must not be retried, or None.
 
         Raises:
-            BrokerError: it was refused, or no member carried it out within the patience.
+            BrokerError: it was rejected, or no member carried it out in time.
         """
+        deadline = self._deadline(timeout_s)
+        may_be_done = False
 
         async def once() -> Any:
-            session = await self.session()
+            nonlocal may_be_done
+            session = await self._session(deadline)
             try:
-                return await self.ask(method, request, more=more, at=at)
+                async with asyncio.timeout_at(deadline.ends_s + _GRACE_S):
+                    answer = await self.ask(method, request, more=more, at=at, ends_s=deadline.ends_s)
+            except TimeoutError:  # the session has ended, and another task is logging in
+                raise self._unavailable(None) from None
             except grpc.aio.AioRpcError as error:
+                if (rejected := rejection(error)) is not None:
+                    raise rejected from error
+                may_be_done = may_be_done or is_outcome_unknown(error)
                 self.recover(session, error)
                 raise
+            self.status.note_success()
+            return answer
 
-        return await self._patiently(once)
+        try:
+            return await self._retry(once, deadline)
+        except BrokerError as error:
+            if may_be_done:
+                error.outcome_unknown = True
+                error.args = (f"{error}; whether it was done is unknown",)
+            raise
+
+    async def _probe(self) -> None:
+        """Update `status` by one call that needs a leader. It needs no valid session, so it never costs a login."""
+        member = self._member()
+        try:
+            ask = member.method("Accounts.WhoAmI")
+            await ask(accounts_pb2.WhoAmIRequest(), metadata=self._metadata or (), timeout=PROBE_S)
+        except grpc.aio.AioRpcError as error:
+            if is_passing(error) or not read_reason(error):
+                self.status.note_failure(self.address, error)
+                self.move_on(member.channel)
+                return
+        self.status.note_success()
 
     async def ask(
         self, method: str, request: Any, *, more: Metadata = (), ends_s: float = math.inf, at: str = ""
@@ -215,6 +294,7 @@ class Connection:
             if self._metadata is session.metadata:  # otherwise another task has logged in again already
                 self._metadata = None
         elif is_passing(error):
+            self.status.note_failure(self.address_of(session.channel), error)
             self.move_on(session.channel)
         else:
             raise from_rpc(error) from error
@@ -237,53 +317,75 @@ class Connection:
         """Return the address of the member in use."""
         return self._addresses[self._at]
 
+    def address_of(self, channel: grpc.aio.Channel) -> str:
+        """Return the address to which a channel leads."""
+        return next((address for address, member in self._members.items() if member.channel is channel), self.address)
+
     def keep_session(self) -> str:
         """Return the token of the last login, and do without the session from now on, so that `close` lets it be."""
         token = dict(self._last_session)["syb-token"]
         self.forget_session()
         return token
 
-    async def _patiently(self, work: Callable[[], Awaitable[T]]) -> T:
+    def _deadline(self, timeout_s: float | None) -> _Deadline:
+        self.check_process()
+        now_s = self.loop().time()
+        if timeout_s is None:
+            return _Deadline(now_s + self._patience_s, math.inf)
+        return _Deadline(now_s + timeout_s, now_s + (timeout_s or math.inf))
+
+    async def _retry(self, work: Callable[[], Awaitable[T]], deadline: _Deadline) -> T:
         """Repeat work that fails with errors of gRPC, until it succeeds.
 
         Raises:
-            Unavailable: it did not within the patience.
+            UnavailableError: it did not before the deadline.
         """
         clock = asyncio.get_running_loop().time
-        ends_s, pause_s, failures = clock() + self._patience_s, PAUSE_S[0], 0
+        pause_s, failures = PAUSE_S[0], 0
         while True:
             try:
                 return await work()
             except grpc.aio.AioRpcError as error:
                 failures += 1
-                if failures % len(self._addresses):
+                if failures % len(self._addresses) and clock() + PAUSE_S[0] < deadline.ends_s:
                     continue  # another member may do it at once
-                if clock() + pause_s >= ends_s:
-                    reason = read_reason(error)
-                    tls = "" if reason or self._last_session else f", {'with' if self._access.tls else 'without'} TLS"
-                    text = f"no member did it in time{tls}: {error.details()}"
-                    raise Unavailable(text, reason or error.code().name, may_retry=True) from error
+                if clock() + pause_s >= deadline.retry_until_s:
+                    raise self._unavailable(error) from error
             await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
             pause_s = min(2 * pause_s, PAUSE_S[1])
 
+    def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
+        """Return the exception for a call whose time is over. `error`: of its last attempt, if it made one."""
+        if error is None:
+            text = f"no member accepted a login in time: {self.status.last_failure}"
+            return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
+        reason = read_reason(error)
+        tls = "" if reason or self._last_session else f", {'with' if self._access.tls else 'without'} TLS"
+        text = f"no member did it in time{tls}: {error.details()}"
+        return UnavailableError(text, reason or error.code().name, retryable=True)
+
     def _member(self, address: str = "") -> "_Member":
         """Return the member at an address, or the one in use. Its channel stays open: streams may use it still."""
-        if self._is_closed:
-            raise Closed("the broker is closed", "CLOSED")
+        if self.is_closed:
+            raise ClosedError
         address = address or self.address
         if address not in self._members:
             self._members[address] = _Member(self._open_channel(address, self._access))
         return self._members[address]
 
-    async def _log_in_or_move_on(self) -> None:
+    async def _log_in_or_move_on(self, ends_s: float) -> None:
         channel = self._member().channel
         try:
-            await self.log_in()
+            await self.log_in(ends_s=ends_s)
         except grpc.aio.AioRpcError as error:
             if not is_passing(error):
+                self.is_login_rejected = True
                 raise from_rpc(error) from error
+            self.status.note_failure(self.address_of(channel), error)
             self.move_on(channel)
             raise
+        self.is_login_rejected = False
+        self.status.note_success()
 
     async def _open_session(self, password: str, ends_s: float) -> None:
         credentials = mq_pb2.Credentials(username=self._access.user, password=password)
@@ -329,96 +431,5 @@ class _Member:
         return getattr(self._broker, method, None) or getattr(self._admin, method)
 
 
-_connections: "WeakSet[Connection]" = WeakSet()
-_uses_grpc = _is_forked = False
-
-
-def _after_fork() -> None:
-    """Leave the gRPC library alone from now on, if the parent process used it.
-
-    Its calls hang in this process, and it may end the process when what the parent had open is cleaned up. So that
-    stays for ever: nothing frees a list that refers to itself, once it is frozen.
-    """
-    global _is_forked
-    _is_forked = _uses_grpc
-    for connection in _connections:
-        connection._thread = 0  # the loop of the parent looks as if it ran here, too
-    if _is_forked:
-        kept: list[Any] = list(_connections)
-        kept.append(kept)
-        gc.freeze()
-
-
-os.register_at_fork(after_in_child=_after_fork)
-
-
-def _open_channel(address: str, access: Access) -> Any:
-    """Return a channel to one member."""
-    global _uses_grpc
-    if not _is_forked:
-        # Its own provision for forks does not cover asyncio, and ends some children.
-        os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-        _uses_grpc = True
-        _keep_frames_in_heap()
-        return _open_grpc_channel(address, access)
-    try:
-        from sybline.client.http2 import Http2Channel
-    except ModuleNotFoundError as error:
-        text = "gRPC hangs in a process whose parent used it: connect in the child alone, or install h2"
-        raise BrokerError(text, "FORKED") from error
-    return Http2Channel(address, access)
-
-
-@cache  # once in a process: a second buffer would come from the heap, and stay there
-def _keep_frames_in_heap() -> None:
-    """Let glibc use the memory of one frame for the next, which brings a tenth more large messages a second.
-
-    It returns free memory to the system beyond twice the largest buffer that the program has freed, and a frame is in
-    memory twice. So without this buffer, whose pages are never touched, each frame would need new pages.
-    """
-    bytes(_HEAP_BYTES)
-
-
-def _open_grpc_channel(address: str, access: Access) -> grpc.aio.Channel:
-    tls = access.tls
-    options: list[tuple[str, int | str]] = [
-        *_OPTIONS,
-        ("grpc.min_reconnect_backoff_ms", round(access.connect_s * 1000)),  # also the time-out of an attempt
-        ("grpc.enable_http_proxy", int(access.uses_proxy and not address.startswith(_THIS_MACHINE))),
-    ]
-    if tls is None:
-        return grpc.aio.insecure_channel(address, options=options)
-    if tls.server_name:
-        options.append(("grpc.ssl_target_name_override", tls.server_name))
-    credentials = grpc.ssl_channel_credentials(tls.ca, tls.key or None, tls.cert or None)
-    return grpc.aio.secure_channel(address, credentials, options=options)
-
-
 def _bearer(token: str) -> Metadata:
     return (("authorization", f"Bearer {token}"),)
-
-
-async def converse(call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
-    """Read and write a stream until it has ended.
-
-    Raises:
-        AioRpcError: the member ended it with an error, or the connection broke.
-    """
-    reader, writer = asyncio.create_task(reading), asyncio.create_task(writing)
-    reader.add_done_callback(lambda _: writer.cancel())
-    try:
-        await asyncio.wait((reader, writer), return_when=asyncio.FIRST_EXCEPTION)
-        if not reader.done():
-            failed = writer.exception()
-            if failed is not None and not isinstance(failed, grpc.aio.AioRpcError | asyncio.InvalidStateError):
-                raise failed
-            await asyncio.wait((reader,), timeout=CALL_S)  # no write succeeds once a stream has ended; reading says why
-        if not reader.done() or reader.cancelled():  # gRPC cancels a call on which it cannot write
-            nothing = grpc.aio.Metadata()
-            raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, details="the connection broke")
-        reader.result()
-    finally:
-        reader.cancel()
-        writer.cancel()
-        call.cancel()
-        await asyncio.gather(reader, writer, return_exceptions=True)

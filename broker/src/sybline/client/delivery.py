@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple, TypeAlias
 
+from sybline.client.compat import MessageAliases
 from sybline.client.headers import NO_HEADERS, Headers, decode_headers
 from sybline.v1 import streams_pb2 as pb
 
@@ -23,37 +24,43 @@ class DeadLetter(NamedTuple):
 Facts: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None]
 
 
-class Delivered:
+class Delivered(MessageAliases):
     """A message that was delivered, as far as a program only reads it."""
 
-    __slots__ = ("facts",)
+    __slots__ = ("_facts", "body", "id")
 
-    facts: Facts
+    id: int  # names the message in its queue, also when it is delivered again
+    body: bytes
+    _facts: Facts
+
+    def __repr__(self) -> str:
+        # Body and headers are left out, because they may hold secrets.
+        return f"<{type(self).__name__} id={self.id} bytes={len(self.body)} deliveries={self.deliveries}>"
 
     @property
     def headers(self) -> Headers:
         """Return the headers that the message was published with."""
-        return self.facts[0]
+        return self._facts[0]
 
     @property
     def failures(self) -> int:
         """Return how many attempts failed so far."""
-        return self.facts[1]
+        return self._facts[1]
 
     @property
     def deliveries(self) -> int:
         """Return how often the message was delivered, this time included."""
-        return self.facts[2]
+        return self._facts[2]
 
     @property
     def published_at(self) -> datetime:
         """Return when the message was published, by the clock of the member that delivered it."""
-        return time_of(self.facts[3])
+        return time_of(self._facts[3])
 
     @property
     def dead_letter(self) -> DeadLetter | None:
         """Return why the message is in a dead-letter queue; None: it is in another one, or was published there."""
-        return self.facts[4]
+        return self._facts[4]
 
 
 def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, Facts]]:

@@ -1,7 +1,7 @@
 """The errors of the client. Each says whether the same call may be repeated."""
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import grpc
 from google.rpc import (  # type: ignore[import-untyped]  # ships no types
@@ -9,7 +9,10 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
     status_pb2,
 )
 
+from sybline.client import compat
+
 _DETAILS_KEY: Final = "grpc-status-details-bin"
+NOT_CONNECTED: Final = "failed to connect"  # how gRPC's text begins if a call has not left this process
 _MAY_RETRY: Final = ("NOT_APPLIED", "OUTCOME_UNKNOWN")  # also without a delay that the member suggests
 _PASSING: Final = (
     grpc.StatusCode.UNAVAILABLE,
@@ -21,47 +24,92 @@ _PASSING: Final = (
 )
 
 
-class BrokerError(Exception):
-    """A call failed. `reason` is for programs, the text for people."""
+class BrokerError(compat.ErrorAliases, Exception):
+    """A call failed.
 
-    def __init__(self, text: str, reason: str, *, may_retry: bool = False) -> None:
+    Attributes:
+        reason: A name for programs, such as `QUEUE_FULL`.
+        retryable: The same call may succeed later, and repeating it does no harm.
+        outcome_unknown: The call may have taken effect all the same.
+    """
+
+    @compat.accepts("may_retry")
+    def __init__(self, text: str, reason: str, *, retryable: bool = False, outcome_unknown: bool = False) -> None:
         super().__init__(text)
         self.reason = reason
-        self.may_retry = may_retry  # the same call may succeed later, and repeating it does no harm
+        self.retryable = retryable
+        self.outcome_unknown = outcome_unknown
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, pickle calls `__init__` with `args`, which holds only the text.
+        return _restore, (type(self), self.args), self.__dict__
 
 
-class NotStored(BrokerError):
-    """The broker refused a message, for instance because its queue is full. It is not stored."""
+def _restore(kind: type[BrokerError], args: tuple[object, ...]) -> BrokerError:
+    return kind.__new__(kind, *args)
 
 
-class NotAllStored(BrokerError):
-    """Some messages of a list were not confirmed. The others are stored."""
+class PublishError(BrokerError):
+    """The broker rejected a message, for instance because its queue is full. It is not stored."""
+
+
+class BatchPublishError(BrokerError):
+    """Some messages of a batch were not confirmed. The others are stored.
+
+    Attributes:
+        errors: The error of each unconfirmed message, by its index in the batch.
+    """
 
     def __init__(self, errors: Mapping[int, BrokerError], messages: int) -> None:
-        """`errors`: those of `publish`, by the message's place in the list of so many `messages`, from 0 on."""
         place, first = next(iter(errors.items()))
-        text = f"{len(errors)} of {messages} messages were not confirmed, the first at place {place}: {first}"
-        super().__init__(text, first.reason, may_retry=all(error.may_retry for error in errors.values()))
+        super().__init__(
+            f"{len(errors)} of {messages} messages were not confirmed, the first at place {place}: {first}",
+            first.reason,
+            retryable=all(error.retryable for error in errors.values()),
+            outcome_unknown=any(error.outcome_unknown for error in errors.values()),
+        )
         self.errors = errors
 
 
-class Unavailable(BrokerError):
-    """No member answered in time. Whether a message is stored is unknown if the text says so."""
+class AckError(BrokerError):
+    """An ack, nack or reject was not confirmed, because the lease expired or the stream ended.
+
+    The message is delivered again. With `outcome_unknown`, it may be.
+    """
 
 
-class LoginRefused(BrokerError):
-    """The user name or the password is wrong, or the user has no right to the call."""
+class UnavailableError(BrokerError):
+    """No member completed the call within its timeout."""
 
 
-class Closed(BrokerError):
-    """The broker object was closed before this was done."""
+class AccessError(BrokerError):
+    """The base of `AuthenticationError` and `PermissionDeniedError`."""
+
+
+class AuthenticationError(AccessError):
+    """The user name or the password is wrong."""
+
+
+class PermissionDeniedError(AccessError):
+    """The user lacks the permission for the call."""
+
+
+class ClosedError(BrokerError):
+    """The broker, publisher or consumer is closed."""
+
+    def __init__(self, text: str = "the broker is closed", reason: str = "CLOSED", **flags: bool) -> None:
+        super().__init__(text, reason, **flags)
+
+
+def __getattr__(name: str) -> Any:
+    return compat.find_old_class(name, globals())
 
 
 class _Details(NamedTuple):
     """The facts that members add to each error, for programs."""
 
     reason: str = ""  # "": no member answered, because the connection failed
-    may_retry: bool = False
+    retryable: bool = False
 
 
 def _read_details(error: grpc.aio.AioRpcError) -> _Details:
@@ -83,14 +131,29 @@ def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
     """Return the client's exception for one of gRPC."""
     code, text = error.code(), error.details() or "the connection broke"
     reason = read_reason(error) or code.name
-    if code in (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED):
-        return LoginRefused(text, reason)
+    if code is grpc.StatusCode.UNAUTHENTICATED:
+        return AuthenticationError(text, reason)
+    if code is grpc.StatusCode.PERMISSION_DENIED:
+        return PermissionDeniedError(text, reason)
     if is_passing(error):
-        return Unavailable(text, reason, may_retry=True)
+        return UnavailableError(text, reason, retryable=True, outcome_unknown=is_outcome_unknown(error))
     return BrokerError(text, reason)
 
 
 def is_passing(error: grpc.aio.AioRpcError) -> bool:
     """Return whether the call may succeed at another member, or later. Members say so; otherwise the code counts."""
     details = _read_details(error)
-    return details.may_retry if details.reason else error.code() in _PASSING
+    return details.retryable if details.reason else error.code() in _PASSING
+
+
+def is_outcome_unknown(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether a member may have carried out the call that failed."""
+    reason = read_reason(error)
+    if reason:
+        return reason == "OUTCOME_UNKNOWN"
+    return is_passing(error) and not (error.details() or "").startswith(NOT_CONNECTED)
+
+
+def is_too_large(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether gRPC itself rejected a request for its size, before the member could give a reason."""
+    return error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in (error.details() or "")

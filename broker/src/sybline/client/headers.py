@@ -5,7 +5,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
-from sybline.client.errors import NotStored
+from sybline.client.errors import PublishError
 from sybline.v1 import streams_pb2 as pb
 
 Headers: TypeAlias = Mapping[str, str | bytes]
@@ -25,7 +25,7 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
 
     Raises:
         TypeError: a name is no string, or a value is neither a string nor bytes.
-        NotStored: there are too many or too long ones.
+        PublishError: there are too many or too long ones.
     """
     encoded = pb.Headers()
     for name, value in headers.items():
@@ -50,8 +50,8 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
     return EncodedHeaders(tuple(headers.items()), encoded, size)
 
 
-def _refused(text: str) -> NotStored:
-    return NotStored(text, "INVALID_ARGUMENT")
+def _refused(text: str) -> PublishError:
+    return PublishError(text, "INVALID_ARGUMENT")
 
 
 def decode_headers(headers: pb.Headers) -> Headers:

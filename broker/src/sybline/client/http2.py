@@ -1,10 +1,12 @@
-"""gRPC over HTTP/2 in Python alone, for processes that fork, such as the workers of Celery.
+"""gRPC over HTTP/2 in Python alone, for processes that fork, such as the workers of Celery, and for gevent.
 
-The gRPC library has threads of its own. In a process that was forked from one that used it, its calls hang.
+The gRPC library has threads of its own. Its calls hang in a process that was forked from one that used it, and in one
+whose threads are greenlets.
 """
 
 import asyncio
 import base64
+import logging
 import os
 import ssl
 from collections.abc import Callable, Sequence
@@ -21,7 +23,6 @@ from h2.errors import ErrorCodes
 from h2.events import (
     DataReceived,
     Event,
-    PingAckReceived,
     RemoteSettingsChanged,
     ResponseReceived,
     StreamEnded,
@@ -33,8 +34,10 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 
 from sybline.addresses import host_and_port
+from sybline.client import forks
 from sybline.client.access import Access, Certificates
 from sybline.client.calls import Call, Channel
+from sybline.client.errors import NOT_CONNECTED
 
 PING_S: Final = 15.0  # members disconnect clients that ask more often than every 10 s
 PONG_S: Final = 5.0
@@ -48,7 +51,17 @@ _RESETS: Final = {
     ErrorCodes.REFUSED_STREAM: grpc.StatusCode.UNAVAILABLE,
     ErrorCodes.CANCEL: grpc.StatusCode.CANCELLED,
 }
+# As in gRPC's http-grpc-status-mapping.md, but a request that a proxy finds too large is not worth a retry.
+_HTTP_CODES: Final = {
+    "400": grpc.StatusCode.INTERNAL,
+    "401": grpc.StatusCode.UNAUTHENTICATED,
+    "403": grpc.StatusCode.PERMISSION_DENIED,
+    "404": grpc.StatusCode.UNIMPLEMENTED,
+    "413": grpc.StatusCode.INVALID_ARGUMENT,
+}
 _Headers = Sequence[tuple[str, str]]
+
+logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines show each header, and with that the token
 
 
 class Http2Channel(Channel):
@@ -101,6 +114,8 @@ class Http2Channel(Channel):
                 _, connection = await asyncio.get_running_loop().create_connection(
                     lambda: _Connection(self._connections), host, port, ssl=self._tls, server_hostname=name
                 )
+                if not self._is_closed:
+                    await connection.wait_for_settings()
             if self._is_closed:  # while the connection opened: nothing else would end it
                 await connection.close()
                 raise ConnectionAbortedError("the channel is closed")
@@ -131,15 +146,22 @@ class Http2Call(Call):
     async def _begin(self, channel: Http2Channel, headers: _Headers) -> None:
         try:
             connection = await channel.connection()
-            if self.code is None:
-                self._id = connection.open_call(self, headers)
-                self._connection = connection
-        except (OSError, ProtocolError) as error:
-            self.end(grpc.StatusCode.UNAVAILABLE, f"{channel.address} cannot be reached: {error or 'no answer'}")
+            while not await connection.wait_for_place():
+                connection = await channel.connection()
+            self._id = connection.open_call(self, headers)
+            self._connection = connection
+        except (OSError, ProtocolError, ValueError) as error:  # ValueError: a target that only the gRPC library reads
+            self.end(grpc.StatusCode.UNAVAILABLE, f"{NOT_CONNECTED} to {channel.address}: {str(error) or 'no answer'}")
+
+    async def wait_for_connection(self) -> None:
+        """Return once the call has reached a member, or raise InvalidStateError."""
+        if not self._beginning.done():
+            await asyncio.wait((self._beginning,))
+        if self.code is not None:
+            raise asyncio.InvalidStateError("the call is over")
 
     async def _send(self, message: bytes | None) -> None:
-        if not self._beginning.done():
-            await asyncio.shield(self._beginning)
+        await self.wait_for_connection()
         if self._connection is not None:
             data = b"" if message is None else b"\0" + len(message).to_bytes(4, "big") + message
             await self._connection.send(self._id, data, is_last=message is None)
@@ -150,16 +172,20 @@ class Http2Call(Call):
         """Give the call up."""
         if self.code is None:
             self.end(grpc.StatusCode.CANCELLED, "cancelled here")
-            if self._connection is not None:
-                self._connection.reset(self._id)
+        self._beginning.cancel()
+        if self._connection is not None:
+            self._connection.reset(self._id)  # also after a timeout, which has ended the call only here
 
     # --- for the connection ---
     def take_headers(self, headers: _Headers) -> None:
         """Keep the headers of the answer. They are also its end if it has no message."""
-        if dict(headers).get(":status") != "200":
-            self.end(grpc.StatusCode.UNAVAILABLE, "what listens there does not speak gRPC")
-        elif any(key == _STATUS_KEY for key, _ in headers):
+        values = dict(headers)
+        status = values.get(":status", "")
+        if _STATUS_KEY in values:
             self.take_trailers(headers)
+        elif status != "200":
+            text = f"HTTP status {status} from a proxy, or from a server that does not speak gRPC"
+            self.end(_HTTP_CODES.get(status, grpc.StatusCode.UNAVAILABLE), text)
         else:
             self.headers = _metadata(headers)
 
@@ -194,9 +220,31 @@ class _Connection(asyncio.Protocol):
         self._may_write = True
         self._gone = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
+        self._has_settings = False  # the peer's; they prove that it runs, and limit the calls at a time
+        self._heard = False  # whether data has arrived since the last ping
+        self._inode = 0  # of the socket
         self.takes_calls = True
 
     # --- calls ---
+    async def wait_for_settings(self) -> None:
+        """Return once the peer has introduced itself. The system accepts connections also for a frozen process."""
+        try:
+            while not self._has_settings:
+                if not self.takes_calls:
+                    raise ConnectionResetError("it closed the connection, or does not speak HTTP/2")
+                self._room.clear()
+                await self._room.wait()
+        except asyncio.CancelledError:
+            self._transport.abort()
+            raise
+
+    async def wait_for_place(self) -> bool:
+        """Wait until the peer allows another call, and return whether this connection still takes calls."""
+        while self.takes_calls and self._h2.open_outbound_streams >= self._h2.remote_settings.max_concurrent_streams:
+            self._room.clear()
+            await self._room.wait()
+        return self.takes_calls
+
     def open_call(self, call: Http2Call, headers: _Headers) -> int:
         """Begin a call and return its number."""
         number: int = self._h2.get_next_available_stream_id()
@@ -226,6 +274,7 @@ class _Connection(asyncio.Protocol):
             with suppress(ProtocolError):
                 self._h2.reset_stream(number, ErrorCodes.CANCEL)
             self._flush()
+            self._room.set()
         self._leave_if_idle()
 
     async def close(self) -> None:
@@ -238,6 +287,7 @@ class _Connection(asyncio.Protocol):
         """Introduce this client."""
         self._transport = cast("asyncio.Transport", transport)
         self._connections.add(self)
+        self._inode = os.fstat(transport.get_extra_info("socket").fileno()).st_ino
         _inherited.add(self)
         self._h2.initiate_connection()
         self._h2.update_settings({SettingCodes.ENABLE_PUSH: 0, SettingCodes.INITIAL_WINDOW_SIZE: WINDOW_BYTES})
@@ -247,6 +297,7 @@ class _Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Handle received bytes, frame by frame."""
+        self._heard = True
         self._received += data
         while len(self._received) >= _FRAME_HEADER_BYTES:
             end = _FRAME_HEADER_BYTES + int.from_bytes(self._received[:3], "big")
@@ -284,13 +335,13 @@ class _Connection(asyncio.Protocol):
             self._timer.cancel()
         for number in list(self._calls):
             self._end(number, grpc.StatusCode.UNAVAILABLE, "the connection broke")
+        self._room.set()
         self._gone.set()
 
     # --- events ---
     def _take(self, event: Event) -> None:
-        if isinstance(event, PingAckReceived):
-            self._wait_to_ping()
-        elif isinstance(event, WindowUpdated | RemoteSettingsChanged):
+        if isinstance(event, WindowUpdated | RemoteSettingsChanged):
+            self._has_settings = True
             self._room.set()
         elif isinstance(event, DataReceived):
             self._h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
@@ -322,6 +373,7 @@ class _Connection(asyncio.Protocol):
         The library for HTTP/2 would refuse to go on with them. So it does not hear of it.
         """
         self.takes_calls = False
+        self._room.set()
         for number in [number for number in self._calls if number > last]:
             self._end(number, grpc.StatusCode.UNAVAILABLE, "the member took no further call")
         self._leave_if_idle()
@@ -338,35 +390,40 @@ class _Connection(asyncio.Protocol):
     def _ping(self) -> None:
         """Ask whether the member is there: a node that loses its power closes no connection."""
         if self._calls:
+            self._heard = False
             self._h2.ping(bytes(8))
             self._flush()
-            self._timer = asyncio.get_running_loop().call_later(PONG_S, self._transport.abort)
+            self._timer = asyncio.get_running_loop().call_later(PONG_S, self._check_pong)
         else:
             self._wait_to_ping()
 
+    def _check_pong(self) -> None:
+        """Any data counts: on a slow link, the response to a ping waits behind a large message."""
+        if self._heard:
+            self._wait_to_ping()
+        else:
+            self._transport.abort()
+
     def _wait_to_ping(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(PING_S, self._ping)
 
     def let_go(self) -> None:
         """Give up this process's copy of the socket, which another process uses."""
         socket = self._transport.get_extra_info("socket")
         with suppress(OSError), Path(os.devnull).open("rb") as nothing:
-            os.dup2(nothing.fileno(), socket.fileno())
+            if os.fstat(socket.fileno()).st_ino == self._inode:  # otherwise the child has reused the number
+                os.dup2(nothing.fileno(), socket.fileno())
 
 
 _inherited: "WeakSet[_Connection]" = WeakSet()
 
 
+@forks.on_fork
 def _let_go() -> None:
     """Let a member see the end of the parent process, also while this child lives on."""
     for connection in list(_inherited):
         connection.let_go()
     _inherited.clear()
-
-
-os.register_at_fork(after_in_child=_let_go)
 
 
 def _load_tls(certificates: Certificates) -> ssl.SSLContext:

@@ -2,22 +2,38 @@
 
 A message that comes while nothing is under way leaves at once. After a stream breaks, frames without a confirm are sent
 again on the next one. Members know them by the name of their producer and by their numbers, and store them once.
+
+Each message has a deadline. One timer serves all of them, because a timer for each would slow publishing down.
 """
 
 import asyncio
+import math
 import secrets
 from collections import deque
 from collections.abc import Iterable, Mapping
-from itertools import repeat
+from contextlib import suppress
 from typing import Any, Final
 
 import grpc
 
 from sybline import limits
-from sybline.client.connection import PAUSE_S, Connection, SessionChannel, converse
-from sybline.client.errors import BrokerError, Closed, LoginRefused, NotAllStored, NotStored, Unavailable
+from sybline.client.connection import PAUSE_S, Connection, SessionChannel
+from sybline.client.errors import (
+    AccessError,
+    BatchPublishError,
+    BrokerError,
+    ClosedError,
+    PublishError,
+    UnavailableError,
+    is_too_large,
+    read_reason,
+)
+from sybline.client.frame import MESSAGE_COST, Frame
 from sybline.client.headers import NO_HEADERS, EncodedHeaders, Headers, encode_headers
-from sybline.large_field import LargeField
+from sybline.client.payload import Body, check_key, check_size, to_batch, to_bytes
+from sybline.client.status import log
+from sybline.client.streams import converse
+from sybline.client.timeouts import Alarm, wait_limit_s
 from sybline.v1 import streams_pb2 as pb
 
 # Of a frame; a larger message travels alone. Twice as much brings a program that sends without waiting a tenth more
@@ -28,168 +44,75 @@ FRAME_RUNS_MAX: Final = 2_000  # a queue stores each by itself, and members boun
 FRAME_MESSAGES_MAX: Final = 4_000
 FRAMES_UNDER_WAY_MAX: Final = 8
 BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024  # of all messages without a confirm; then `send` waits
-MESSAGE_COST: Final = 16
 HALVES_FROM: Final = 1_000  # messages without a confirm; of fewer, one frame costs less time than two
 _PATH: Final = "/sybline.v1.Streams/Publish"
-_BODIES: Final = LargeField(pb.PublishRequest, "bodies")
-
-
-class _Frame:
-    """Messages that travel together."""
-
-    __slots__ = ("bodies", "bytes", "header_numbers", "headers", "key", "keys", "runs", "sequence", "waiting")
-
-    def __init__(self) -> None:
-        self.sequence = 0  # of the first message, once the frame leaves
-        self.bytes = 0
-        self.bodies: list[bytes] = []
-        self.runs: list[tuple[int, int, int]] = []  # first message, number of the key, number of the headers
-        self.key: str | None = None  # of the last message if that has no headers: the next one often has the same
-        self.keys: dict[str, int] = {}
-        self.headers: list[pb.Headers] = []  # each set once; the number 0 stands for none
-        self.header_numbers: dict[object, int] = {}  # by the items of the set
-        self.waiting: list[tuple[int, asyncio.Future[None]]] = []  # by the message's place in the frame
-
-    @property
-    def is_full(self) -> bool:
-        return self.bytes >= FRAME_BYTES or len(self.runs) >= FRAME_RUNS_MAX or len(self.keys) >= FRAME_KEYS_MAX
-
-    def has_room_for(self, size: int) -> bool:
-        return self.bytes + size + MESSAGE_COST <= FRAME_BYTES or not self.bodies
-
-    def add(self, key: str, body: bytes, headers: EncodedHeaders | None) -> None:
-        key_number = self.keys.setdefault(key, len(self.keys))
-        header_number = 0 if headers is None else self._number_of(headers)
-        if not self.runs or self.runs[-1][1:] != (key_number, header_number):
-            self.runs.append((len(self.bodies), key_number, header_number))
-        self.key = None if header_number else key
-        self.bodies.append(body)
-        self.bytes += len(body) + MESSAGE_COST
-
-    def _number_of(self, headers: EncodedHeaders) -> int:
-        number = self.header_numbers.get(headers.items)
-        if number is None:
-            self.headers.append(headers.message)
-            number = self.header_numbers[headers.items] = len(self.headers)
-            self.bytes += headers.size
-        return number
-
-    def request(self, producer: bytes) -> bytes:
-        """Return the frame as it travels. Neighbours of one size share a row only if their whole run has that size."""
-        sizes = list(map(len, self.bodies))
-        counts: list[int] = []
-        row_sizes: list[int] = []
-        key_numbers: list[int] = []
-        header_numbers: list[int] = []
-        ends = [*(start for start, _, _ in self.runs[1:]), len(sizes)]
-        for (start, key_number, header_number), end in zip(self.runs, ends, strict=True):
-            of_run, rows = sizes[start:end], 1
-            if of_run.count(of_run[0]) == len(of_run):
-                counts.append(len(of_run))
-                row_sizes.append(of_run[0])
-            else:
-                rows = len(of_run)
-                counts += repeat(1, rows)
-                row_sizes += of_run
-            key_numbers += repeat(key_number, rows)
-            header_numbers += repeat(header_number, rows)
-        request = pb.PublishRequest(
-            producer=producer,
-            sequence=self.sequence,
-            routing_keys=self.keys,
-            counts=counts,
-            sizes=row_sizes,
-        )
-        if len(self.keys) > 1:
-            request.key_numbers.extend(key_numbers)
-        if self.headers:
-            request.header_numbers.extend(header_numbers)
-            request.headers.extend((pb.Headers(), *self.headers))
-        return _BODIES.encode(request, self.bodies)
-
-    def settle(self, refusals: list[pb.PublishRefusal]) -> NotStored | None:
-        """Tell the callers that wait, and return the first error that no caller waits for."""
-        errors = {
-            place: NotStored(refusal.text, refusal.reason, may_retry=refusal.retry_after_ms > 0)
-            for refusal in refusals
-            for place in range(refusal.sequence - self.sequence, refusal.sequence - self.sequence + refusal.count)
-        }
-        for place, future in self.waiting:
-            error = errors.pop(place, None) if errors else None
-            if future.done():
-                continue
-            if error is None:
-                future.set_result(None)
-            else:
-                future.set_exception(error)
-        return next(iter(errors.values()), None)
-
-    def fail(self, error: BrokerError) -> None:
-        for _, future in self.waiting:
-            if not future.done():
-                future.set_exception(error)
 
 
 class Publisher:
     """One stream of messages. Their order is kept for each queue."""
 
-    def __init__(self, connection: Connection, patience_s: float) -> None:
+    def __init__(self, connection: Connection, timeout: float) -> None:
         self._connection = connection
-        self._patience_s = patience_s
+        self._timeout = timeout
+        self._limit_s = wait_limit_s(None, timeout)
         self._producer = secrets.token_bytes(16)
         self._next = 1  # number of the next message
-        self._open = _Frame()  # takes messages
-        self._full: deque[_Frame] = deque()
-        self._sent: deque[_Frame] = deque()
+        self._open = Frame()  # takes messages
+        self._full: deque[Frame] = deque()
+        self._sent: deque[Frame] = deque()
         self._headers: EncodedHeaders | None = None  # the last ones: the next message often has the same
         self._bytes = 0  # of all frames but the open one
         self._frame_messages = FRAME_MESSAGES_MAX  # with so many, a frame leaves
-        self._taken = self._settled = 0  # messages; those of the open frame are in neither
-        self._error: BrokerError | None = None  # the first one that no caller waited for
+        self._error: Exception | None = None  # the first one that no caller waited for
         self._may_leave = asyncio.Event()
         self._moved = asyncio.Event()  # set and replaced whenever messages were settled
+        self._alarm = Alarm(self._expire)
         self._task: asyncio.Task[None] | None = None
-        self._is_closed = False
+        self._call: Any = None  # of the open stream
+        self.is_closed = False
 
-    async def publish(self, key: str, body: bytes, headers: Headers = NO_HEADERS) -> None:
-        """Return once the message is fsynced on a majority of members.
-
-        Raises:
-            NotStored: refused, for instance because a queue is full.
-            Unavailable: no member confirmed it in time. Whether it is stored is unknown.
-        """
+    async def publish(
+        self, key: str, body: Body, headers: Headers = NO_HEADERS, *, timeout: float | None = None
+    ) -> None:
+        """Return once the message is fsynced on a majority of members; see `Broker.publish`."""
+        loop = self._connection.loop()
+        deadline_s = loop.time() + (self._limit_s if timeout is None else wait_limit_s(timeout, self._timeout))
         if self._bytes >= BUFFERED_BYTES_MAX:
-            await self.wait_for_room()
-        await self._put_for_confirm(key, body, headers)
+            await self.wait_for_room(deadline_s)
+        await self._put_for_confirm(loop.create_future(), key, body, headers, deadline_s)
 
-    async def publish_many(self, key: str, bodies: Iterable[bytes], headers: Headers = NO_HEADERS) -> None:
-        """Return once all messages are fsynced on a majority of members.
-
-        Raises:
-            NotAllStored: some were not confirmed. It has the error of each.
-        """
-        bodies = list(bodies)
-        for body in bodies:
-            _check_type(body)  # before the first message leaves
+    async def publish_many(
+        self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
+    ) -> None:
+        """Return once all messages are fsynced on a majority of members; see `Broker.publish_many`."""
+        loop = self._connection.loop()
+        checked = to_batch(bodies)  # before the first message leaves
+        deadline_s = loop.time() + wait_limit_s(timeout, self._timeout)
         confirms: list[asyncio.Future[None]] = []
+        unsent: list[UnavailableError] = []
         try:
-            for body in bodies:
-                await self.wait_for_room()
-                confirms.append(self._put_for_confirm(key, body, headers))
+            for body in checked:
+                if self._bytes >= BUFFERED_BYTES_MAX:
+                    await self.wait_for_room(deadline_s)
+                confirms.append(self._put_for_confirm(loop.create_future(), key, body, headers, deadline_s))
                 if not self._open.bodies:
                     await asyncio.sleep(0)  # as in `send`
+                    if loop.time() >= deadline_s:
+                        raise self._timed_out(is_sent=False)
+        except UnavailableError as error:
+            unsent = [error] * (len(checked) - len(confirms))
         except asyncio.CancelledError:
             for confirm in confirms:
                 if not confirm.cancel():
                     confirm.exception()  # asyncio logs each error that nothing has asked for
             raise
-        outcomes = await asyncio.gather(*confirms, return_exceptions=True)
+        outcomes = [*await asyncio.gather(*confirms, return_exceptions=True), *unsent]
         errors = {place: outcome for place, outcome in enumerate(outcomes) if isinstance(outcome, BrokerError)}
         if errors:
-            raise NotAllStored(errors, len(bodies))
+            raise BatchPublishError(errors, len(checked))
 
-    async def send(self, key: str, body: bytes, headers: Headers = NO_HEADERS) -> None:
-        """Take a message; wait only if too many are without a confirm. `flush` and `close` raise what goes wrong."""
+    async def send(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> None:
+        """Buffer a message, and wait only while the buffer is full. `flush` and `close` raise later errors."""
         if self._bytes >= BUFFERED_BYTES_MAX:
             await self.wait_for_room()
         self._connection.loop()
@@ -197,22 +120,29 @@ class Publisher:
         if not self._open.bodies:
             await asyncio.sleep(0)  # a frame is full: give way to the task that sends it
 
-    async def flush(self) -> None:
+    async def flush(self, *, timeout: float | None = None) -> None:
         """Return once everything that was sent until now is stored.
 
+        Args:
+            timeout: Seconds to wait. Default: until each message is confirmed or has reached the broker's timeout.
+
         Raises:
-            NotStored, Unavailable: the first error since the last call.
+            PublishError, UnavailableError: the first error since the last call.
         """
-        taken = self._taken + len(self._open.bodies)
-        while self._settled < taken:
-            await self._moved.wait()
+        frames = self._frames()
+        try:
+            async with asyncio.timeout(None if timeout is None else wait_limit_s(timeout, self._timeout)):
+                while not all(frame.is_done for frame in frames):
+                    await self._moved.wait()
+        except TimeoutError:
+            raise self._timed_out(is_sent=True) from None
         error, self._error = self._error, None
         if error is not None:
             raise error
 
     async def close(self) -> None:
         """Take no further message, flush, and end the stream."""
-        self._is_closed = True
+        self.is_closed = True
         self._open.key = None  # so that `put` checks the next message, and refuses it
         try:
             await self.flush()
@@ -222,64 +152,73 @@ class Publisher:
                 await asyncio.gather(self._task, return_exceptions=True)
 
     # --- frames ---
-    async def wait_for_room(self) -> None:
+    async def wait_for_room(self, deadline_s: float | None = None) -> None:
         """Return when a message may be taken. For single messages, callers look first: a coroutine costs more."""
-        while self._bytes >= BUFFERED_BYTES_MAX:
-            await self._moved.wait()
+        if self._bytes >= BUFFERED_BYTES_MAX:
+            try:
+                async with asyncio.timeout_at(deadline_s or asyncio.get_running_loop().time() + self._limit_s):
+                    while self._bytes >= BUFFERED_BYTES_MAX:
+                        await self._moved.wait()
+            except TimeoutError:
+                raise self._timed_out(is_sent=False) from None
 
-    def _put_for_confirm(self, key: str, body: bytes, headers: Headers) -> "asyncio.Future[None]":
-        """Put a message into the open frame, and return the future of its outcome."""
-        future: asyncio.Future[None] = self._connection.loop().create_future()
+    def _put_for_confirm(
+        self, future: "asyncio.Future[None]", key: str, body: Body, headers: Headers, deadline_s: float
+    ) -> "asyncio.Future[None]":
+        """Put a message into the open frame, and return the future, which gets its outcome."""
         try:
             frame = self.put(key, body, headers)
         except BrokerError as error:
             future.set_exception(error)
         else:
-            frame.waiting.append((len(frame.bodies) - 1, future))
+            frame.waiting.append((len(frame.bodies) - 1, future, deadline_s))
+            if deadline_s < self._alarm.at_s:
+                self._alarm.set(deadline_s)
         return future
 
-    def put(self, key: str, body: bytes, headers: Headers = NO_HEADERS) -> _Frame:
+    def put(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> Frame:
         """Put a message into the open frame, and return that. Only the event loop of the connection may call this."""
         frame = self._open
         if key != frame.key or headers or type(body) is not bytes:
             return self._put_carefully(key, body, headers)
-        size = frame.bytes + len(body) + MESSAGE_COST
+        size = frame.size + len(body) + MESSAGE_COST
         if not body or size >= FRAME_BYTES or len(frame.bodies) + 1 >= self._frame_messages:
             return self._put_carefully(key, body, headers)
-        frame.bytes = size
+        frame.size = size
         frame.bodies.append(body)
         return frame
 
-    def _put_carefully(self, key: str, body: bytes, headers: Headers) -> _Frame:
+    def _put_carefully(self, key: str, body: Body, headers: Headers) -> Frame:
         """Check a message and put it into the open frame, which may leave then."""
-        if self._is_closed:
-            raise Closed("the publisher is closed", "CLOSED")
+        if self.is_closed or self._connection.is_closed:
+            raise ClosedError("the publisher is closed")
         if key not in self._open.keys:
-            _check_key(key)
+            check_key(key)
         if type(body) is not bytes:
-            _check_type(body)
-        size = len(body)
-        if not 0 < size <= limits.BODY_BYTES_DEFAULT:
-            raise NotStored(f"a body has 1 to {limits.BODY_BYTES_DEFAULT} bytes, not {size}", "INVALID_ARGUMENT")
-        encoded = None
-        if headers:
-            encoded = self._encode(headers)
-            size += encoded.size
-            if size > limits.BODY_BYTES_DEFAULT:
-                text = f"a body and its headers have {limits.BODY_BYTES_DEFAULT} bytes at most, not {size}"
-                raise NotStored(text, "INVALID_ARGUMENT")
-        if self._task is None:
-            self._task = asyncio.create_task(self._run())
-            self._task.add_done_callback(self._ended)
-        if not self._open.has_room_for(size):
+            body = to_bytes(body)
+        encoded = self._encode(headers) if headers else None
+        size = check_size(len(body), 0 if encoded is None else encoded.size)
+        if self._open.bodies and self._open.size + size + MESSAGE_COST > FRAME_BYTES:
             self._fill()
         frame = self._open
+        if not frame.bodies:
+            self._begin_frame(frame)
         frame.add(key, body, encoded)
-        if frame.is_full or len(frame.bodies) >= self._frame_messages:
+        is_full = frame.size >= FRAME_BYTES or len(frame.runs) >= FRAME_RUNS_MAX or len(frame.keys) >= FRAME_KEYS_MAX
+        if is_full or len(frame.bodies) >= self._frame_messages:
             self._fill()
         elif len(frame.bodies) == 1 and not self._sent:
             self._may_leave.set()
         return frame
+
+    def _begin_frame(self, frame: Frame) -> None:
+        self._connection.check_process()
+        frame.deadline_s = self._connection.loop().time() + self._limit_s
+        if frame.deadline_s < self._alarm.at_s:
+            self._alarm.set(frame.deadline_s)
+        if self._task is None:
+            self._task = asyncio.create_task(self._run())
+            self._task.add_done_callback(self._ended)
 
     def _encode(self, headers: Headers) -> EncodedHeaders:
         if not isinstance(headers, Mapping):
@@ -288,21 +227,26 @@ class Publisher:
             self._headers = encode_headers(headers)
         return self._headers
 
+    def _frames(self) -> list[Frame]:
+        """Return all frames that have messages, in order."""
+        return [*self._sent, *self._full, *([self._open] if self._open.bodies else [])]
+
     def _fill(self) -> None:
         """Let the open frame leave as it is."""
         self._full.append(self._close_open())
         self._may_leave.set()
 
-    def _close_open(self) -> _Frame:
+    def _close_open(self) -> Frame:
         """Return the open frame, which takes no further message."""
-        frame, self._open = self._open, _Frame()
-        self._bytes += frame.bytes
-        self._taken += len(frame.bodies)
+        frame, self._open = self._open, Frame()
+        self._bytes += frame.size
         return frame
 
-    def _take_frame(self) -> _Frame | None:
+    def _take_frame(self) -> Frame | None:
         """Return the next frame to send; None: it has to wait for company, or for a confirm."""
         if self._full and len(self._sent) < FRAMES_UNDER_WAY_MAX:
+            if self._sent and (_is_oversized(self._full[0]) or _is_oversized(self._sent[0])):
+                return None
             frame = self._full.popleft()
         elif self._open.bodies and not self._sent:
             frame = self._close_open()
@@ -312,7 +256,7 @@ class Publisher:
         self._sent.append(frame)
         return frame
 
-    def _number(self, frame: _Frame) -> None:
+    def _number(self, frame: Frame) -> None:
         frame.sequence = self._next
         self._next += len(frame.bodies)
 
@@ -321,10 +265,11 @@ class Publisher:
         self._frame_messages = self._choose_frame_messages()
         while self._sent and (end := self._sent[0].sequence + len(self._sent[0].bodies)) <= response.confirmed + 1:
             frame = self._sent.popleft()
-            self._bytes -= frame.bytes
-            self._settled += len(frame.bodies)
+            self._bytes -= frame.size
             error = frame.settle([each for each in refusals if frame.sequence <= each.sequence < end])
-            self._error = self._error or error
+            if error is not None:
+                self.keep_error(error)
+        self._connection.status.note_success()
         self._tell_moved()
         self._may_leave.set()
 
@@ -333,19 +278,68 @@ class Publisher:
         under_way = sum(len(frame.bodies) for frame in self._sent)
         return FRAME_MESSAGES_MAX if under_way < HALVES_FROM else min(under_way // 2, FRAME_MESSAGES_MAX)
 
-    def _fail_all(self, error: BrokerError) -> None:
-        frames = [*self._sent, *self._full, self._close_open()]
-        if any(len(frame.waiting) < len(frame.bodies) for frame in frames):
-            self._error = self._error or error
-        for frame in frames:
-            frame.fail(error)
+    def _tell_moved(self) -> None:
+        self._moved.set()
+        self._moved = asyncio.Event()
+
+    # --- failures ---
+    def keep_error(self, error: Exception) -> None:
+        """Keep the error of a message that no caller waits for. It is logged too, because `flush` may never come."""
+        if self._error is None:
+            self._error = error
+            log.warning("a message passed to send() was not confirmed: %s", error)
+
+    def _timed_out(self, *, is_sent: bool) -> UnavailableError:
+        why = self._connection.status.last_failure
+        if is_sent:
+            text = f"no member confirmed it in time, whether the message is stored is unknown: {why}"
+            return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
+        text = f"the message could not be sent in time, and is not stored: {why}"
+        return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
+
+    def _expire(self, now_s: float) -> None:
+        """Fail the messages whose deadline has passed, and set the alarm for the next one."""
+        if self._open.bodies and self._open.deadline_s <= now_s:
+            self._fill()  # so that later messages get a frame with a deadline of its own
+        for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
+            error = self._timed_out(is_sent=is_sent)
+            for frame in frames:
+                if frame.bodies and frame.expire(now_s, error, is_sent=is_sent):
+                    self.keep_error(error)
+        self._full = deque(frame for frame in self._full if frame.bodies)
+        if not self._open.bodies:
+            self._open = Frame()
+        # Sent frames are given up only together: under a new producer, the others might be stored twice.
+        if self._sent and all(frame.is_done for frame in self._sent):
+            self._drop_sent()
+            if self._call is not None:
+                self._call.cancel()  # the member may be frozen; the next stream goes to another one
+        self._bytes = sum(frame.size for frame in (*self._sent, *self._full))
+        deadlines = (frame.next_deadline_s(now_s) for frame in self._frames())
+        self._alarm.set(min(filter(None, deadlines), default=math.inf))
+        self._tell_moved()
+
+    def _fail_sent(self, error: BrokerError) -> None:
+        for frame in self._sent:
+            self._bytes -= frame.size
+            if frame.fail(error):
+                self.keep_error(error)
+        self._drop_sent()
+        self._tell_moved()
+
+    def _drop_sent(self) -> None:
         self._sent.clear()
+        self._begin_anew()  # members may have some of the messages under these numbers
+
+    def _fail_all(self, error: BrokerError, *, if_sent: BrokerError) -> None:
+        self._fail_sent(if_sent)
+        for frame in (*self._full, self._close_open()):
+            if frame.fail(error):
+                self.keep_error(error)
         self._full.clear()
         self._bytes = 0
-        self._settled = self._taken
         self._may_leave.clear()
-        self._begin_anew()  # members may have some of the messages under these numbers
-        self._tell_moved()
+        self._alarm.set(math.inf)
 
     def _begin_anew(self) -> None:
         """Go on as another producer, with what is not confirmed."""
@@ -353,101 +347,102 @@ class Publisher:
         for frame in self._sent:
             self._number(frame)
 
-    def _tell_moved(self) -> None:
-        self._moved.set()
-        self._moved = asyncio.Event()
-
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Tell all callers when the task that sends has ended: `close` ended it, the event loop, or a bug."""
         self._task = None
-        error = BrokerError("the publisher failed", "INTERNAL")
+        error = BrokerError("the publisher failed", "INTERNAL", outcome_unknown=True)
         if task.cancelled():
-            error = Closed("the publisher was closed, whether the message is stored is unknown", "CLOSED")
+            text = "the publisher was closed, whether the message is stored is unknown"
+            error = ClosedError(text, outcome_unknown=True)
         else:
             error.__cause__ = task.exception()
-        self._fail_all(error)
+        self._fail_all(error, if_sent=error)
 
     # --- streams ---
     async def _run(self) -> None:
-        """Keep a stream open while there is something to send."""
-        clock = asyncio.get_running_loop().time
-        failing_since_s: float | None = None
+        """Keep a stream open while there is something to send. Only deadlines and definite errors end the attempts."""
         pause_s = PAUSE_S[0]
         while True:
-            if not self._sent:  # otherwise frames have to be sent again
+            while not self._frames():
+                pause_s = PAUSE_S[0]
+                self._may_leave.clear()
                 await self._may_leave.wait()
-            settled, why = self._settled, "the stream ended"
+            oldest = self._frames()[0]
             try:
-                session = await self._session()
-                try:
-                    await self._stream(session)
-                    self._connection.move_on(session.channel)
-                except grpc.aio.AioRpcError as error:
-                    why = error.details() or "the connection broke"
-                    if error.code() is grpc.StatusCode.ABORTED:
-                        # Members forget a producer that was silent for a day. They confirmed all earlier frames.
-                        self._begin_anew()
-                    else:
-                        self._connection.recover(session, error)
-            except BrokerError as refused:
-                self._fail_all(refused)
-                continue
-            if self._settled != settled:
-                failing_since_s, pause_s = None, PAUSE_S[0]
-            if not self._sent:
-                continue
-            failing_since_s = failing_since_s or clock()
-            if clock() - failing_since_s > self._patience_s:
-                text = f"no member confirmed it in time, whether it is stored is unknown: {why}"
-                self._fail_all(Unavailable(text, "OUTCOME_UNKNOWN"))
-                failing_since_s = None
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S[1])
+                with suppress(UnavailableError):
+                    await self._serve(await self._connection.session(self._timeout))
+            except BrokerError as error:
+                self._fail_all(error, if_sent=_after_sending(error))
+            if oldest.is_done:
+                pause_s = PAUSE_S[0]
+            elif not self._timeout and pause_s > PAUSE_S[0]:  # the program wants no retries
+                self._fail_all(self._timed_out(is_sent=False), if_sent=self._timed_out(is_sent=True))
+            if self._frames():
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, PAUSE_S[1])
 
-    async def _session(self) -> SessionChannel:
-        """Return the session. If there is none, a message that was sent before may be stored all the same."""
+    async def _serve(self, session: SessionChannel) -> None:
+        """Use one stream until it ends, and prepare for the next one.
+
+        Raises:
+            BrokerError: another stream would fail as well.
+        """
+        connection, producer = self._connection, self._producer
         try:
-            return await self._connection.session()
-        except (LoginRefused, Unavailable) as error:
-            if not self._sent:
-                raise
-            text = f"whether the message is stored is unknown, and now no session can begin: {error}"
-            raise Unavailable(text, "OUTCOME_UNKNOWN") from error
+            await self._stream(session)
+        except grpc.aio.AioRpcError as error:
+            is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
+            if self._producer is not producer:  # `_expire` has given the stream up
+                connection.status.note_lost(connection.address_of(session.channel), "a publish timed out")
+                connection.move_on(session.channel)
+            elif error.code() is grpc.StatusCode.ABORTED:
+                # Members forget a producer that was silent for a day. They confirmed all earlier frames.
+                self._begin_anew()
+            elif is_rejected and self._sent and _is_oversized(self._sent[0]):
+                self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
+            elif self._frames() or read_reason(error):
+                connection.recover(session, error)
+            else:
+                connection.status.probe_soon()  # a proxy may have closed the idle stream
+        else:
+            connection.move_on(session.channel)
 
     async def _stream(self, session: SessionChannel) -> None:
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
             _PATH,
             response_deserializer=pb.PublishResponse.FromString,
         )
-        call = open_stream(metadata=session.metadata)
-        await converse(call, self._read(call), self._write(call))
+        call = self._call = open_stream(metadata=session.metadata)
+        try:
+            await converse(call, self._read(call, self._producer), self._write(call, self._producer))
+        finally:
+            self._call = None
 
-    async def _read(self, call: Any) -> None:
+    async def _read(self, call: Any, producer: bytes) -> None:
         while (response := await call.read()) is not grpc.aio.EOF:
-            self._confirm(response)
+            if producer is self._producer:  # otherwise the numbers are those of frames that were given up
+                self._confirm(response)
 
-    async def _write(self, call: Any) -> None:
+    async def _write(self, call: Any, producer: bytes) -> None:
+        await call.wait_for_connection()  # until then frames count as unsent, so their outcome stays known
         for frame in list(self._sent):
-            await call.write(frame.request(self._producer))
-        while True:
-            while (next_ := self._take_frame()) is not None:
-                await call.write(next_.request(self._producer))
-            self._may_leave.clear()
-            await self._may_leave.wait()
+            await call.write(frame.request(producer))
+        while producer is self._producer:
+            if (next_ := self._take_frame()) is not None:
+                await call.write(next_.request(producer))
+            else:
+                self._may_leave.clear()
+                await self._may_leave.wait()
 
 
-def _check_type(body: object) -> None:
-    if not isinstance(body, bytes):
-        raise TypeError(f"a body must be bytes, not {type(body).__name__}")
+def _is_oversized(frame: Frame) -> bool:
+    """Return whether a frame needs a raised body limit. It is sent alone: a member may end the stream for it."""
+    return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
 
 
-def _check_key(key: str) -> None:
-    """Refuse what cannot be a routing key, because members refuse the whole frame for it."""
-    if not isinstance(key, str):
-        raise TypeError(f"a routing key must be a string, not {type(key).__name__}")
-    try:
-        size = len(key.encode())
-    except UnicodeEncodeError as error:
-        raise NotStored(f"a routing key must be text: {key!a}", "INVALID_ARGUMENT") from error
-    if not 0 < size <= limits.QUEUE_NAME_BYTES_MAX:
-        raise NotStored(f"a routing key has 1 to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}", "INVALID_ARGUMENT")
+def _after_sending(error: BrokerError) -> BrokerError:
+    """Return the error for messages that an earlier stream may have stored."""
+    text = f"whether the message is stored is unknown, and now no stream can begin: {error}"
+    if isinstance(error, AccessError):
+        return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
+    return type(error)(text, error.reason, outcome_unknown=True)

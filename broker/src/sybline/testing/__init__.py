@@ -18,10 +18,14 @@ except ModuleNotFoundError as error:
 
 __all__ = ["broker"]
 
-_PATIENCE_S: Final = 10.0
+_TIMEOUT_S: Final = 10.0
 
 
-def broker() -> Broker:
-    """Return a new broker without queues. Use it like one of `sybline.connect`, also with `blocking()`."""
+def broker(*, timeout: float = _TIMEOUT_S) -> Broker:
+    """Return a new broker without queues. Use it like one of `sybline.connect`, also with `blocking()`.
+
+    Args:
+        timeout: Seconds that a call may take.
+    """
     access = Access(("memory:0",), USER, "", token=USER)
-    return Broker(access, patience_s=_PATIENCE_S, open_channel=lambda *_: MemoryMember())
+    return Broker(access, timeout=timeout, open_channel=lambda *_: MemoryMember())

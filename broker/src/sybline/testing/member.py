@@ -114,6 +114,9 @@ class MemoryCall(Call):
         self.requests: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.serving: asyncio.Task[None]
 
+    async def wait_for_connection(self) -> None:
+        """Return at once: the member is in this process."""
+
     async def _send(self, message: bytes | None) -> None:
         if self.code is not None:
             raise asyncio.InvalidStateError("the call is over")

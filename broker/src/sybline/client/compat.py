@@ -1,0 +1,92 @@
+"""The names of version 0.2.0, as aliases of today's names. Programs that use them keep working, without a warning."""
+
+from collections.abc import Callable, Mapping
+from functools import wraps
+from inspect import iscoroutinefunction
+from typing import Any, Final, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+CLASSES: Final = {
+    "Closed": "ClosedError",
+    "LoginRefused": "AccessError",
+    "NotAllStored": "BatchPublishError",
+    "NotStored": "PublishError",
+    "QueueFacts": "QueueInfo",
+    "Unavailable": "UnavailableError",
+}
+ARGUMENTS: Final = {
+    "may_retry": "retryable",
+    "patience_s": "timeout",
+    "retry_limit": "max_attempts",
+    "size": "max_messages",
+}
+
+
+def _alias(name: str) -> Any:
+    return property(lambda self: getattr(self, name), lambda self, value: setattr(self, name, value))
+
+
+class BrokerAliases:
+    """Old names of both brokers."""
+
+    def look_up(self: Any, queue: str) -> Any:
+        """Alias of `queue_info`."""
+        return self.queue_info(queue)
+
+
+class MessageAliases:
+    """Old names of both kinds of messages."""
+
+    __slots__ = ()
+    facts = _alias("_facts")
+
+    def leave_block(self: Any, kind: type[BaseException] | None) -> None:
+        """Alias of what the end of `async with message` does."""
+        self._leave_block(kind)
+
+    def give_back(self: Any, *, after_s: float = 0.0) -> None:
+        """Alias of `nack`."""
+        self.nack(delay=after_s)
+
+
+class ErrorAliases:
+    """Old names of exceptions' attributes."""
+
+    may_retry = _alias("retryable")
+
+
+class QueueInfoAliases:
+    """Old names of `QueueInfo`."""
+
+    __slots__ = ()
+    retry_limit = _alias("max_attempts")
+
+
+def find_old_class(name: str, module: Mapping[str, Any]) -> Any:
+    """Return the class of a module that had this name. For the module's `__getattr__`."""
+    if CLASSES.get(name) not in module:
+        raise AttributeError(f"module {module['__name__']!r} has no attribute {name!r}")
+    return module[CLASSES[name]]
+
+
+def accepts(*old_names: str) -> Callable[[F], F]:
+    """Return a decorator that lets a function accept these old keyword arguments too."""
+
+    def rename(options: dict[str, Any]) -> dict[str, Any]:
+        for old in options.keys() & old_names:
+            if ARGUMENTS[old] in options:
+                raise TypeError(f"{old} is the old name of {ARGUMENTS[old]}: pass only one of them")
+            options[ARGUMENTS[old]] = options.pop(old)
+        return options
+
+    def decorate(function: F) -> F:
+        def call(*values: Any, **options: Any) -> Any:
+            return function(*values, **rename(options))
+
+        async def call_async(*values: Any, **options: Any) -> Any:
+            return await function(*values, **rename(options))
+
+        return cast("F", wraps(function)(call_async if iscoroutinefunction(function) else call))
+
+    return decorate

@@ -1,0 +1,185 @@
+"""The client's side of one consume stream: it sends acks, credit and keepalives, and knows which acks are stored."""
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Any, Final
+
+from sybline import limits
+from sybline.client.errors import AckError, UnavailableError
+from sybline.client.status import log
+from sybline.v1 import streams_pb2 as pb
+
+SILENT_KEEPALIVES_MAX: Final = 12  # in a row without a response; a message of 32 MiB on a slow link may take so long
+
+
+class ConsumeStream:
+    """One stream: its messages, and the answers to them."""
+
+    def __init__(
+        self, queue: str, closing: asyncio.Event, prefetch: int, *, counts_bytes: bool, timeout: float
+    ) -> None:
+        self.queue = queue
+        self.timeout = timeout  # the broker's
+        self._closing = closing
+        self.prefetch = prefetch
+        self.granted = prefetch  # credit since the beginning
+        self._counts_bytes = counts_bytes
+        self.answered_bytes = 0  # since the last request
+        self._answered_messages = 0
+        self.is_open = False
+        self.has_brought = False  # a message
+        self.done: list[int] = []
+        self.returned: list[int] = []
+        self.delays_ms: dict[int, int] = {}  # of returned messages
+        self.rejected: list[int] = []
+        self.has_news = asyncio.Event()
+        self.is_ending = asyncio.Event()  # no further message comes
+        self.is_over = False
+        self.unanswered = 0
+        self.requests = 1  # the first one has no answers
+        self.stored_requests = 0  # whose answers are stored
+        self.late: dict[int, bool] = {}  # requests of which some answer came too late, and whether all of them did
+        self._late_messages = 0
+        self._unconfirmed: deque[tuple[int, int]] = deque()  # request, and how many answers it has
+        self._has_stored = asyncio.Event()  # set whenever answers are stored, and at the end
+        self._keepalive: asyncio.TimerHandle | None = None
+        self._is_keepalive_due = False
+        self._silent_keepalives = 0
+        self._responds_to_keepalives = False  # members of 0.2.0 do not
+
+    @property
+    def unsent(self) -> int:
+        """Return how many answers wait for the next request."""
+        return len(self.done) + len(self.returned) + len(self.rejected)
+
+    @property
+    def unconfirmed(self) -> int:
+        """Return how many answers are not known to be stored, sent or not."""
+        return self.unsent + sum(messages for _, messages in self._unconfirmed)
+
+    @property
+    def in_work(self) -> int:
+        """Return how many messages the program has not answered."""
+        return self.unanswered - self.unsent
+
+    async def answer(self, call: Any, first: pb.ConsumeRequest) -> None:
+        """Send answers, with credit for as many further messages, and end the stream when it is of no more use."""
+        self._schedule_keepalive(call)
+        await call.write(first)
+        while True:
+            await self.has_news.wait()
+            self.has_news.clear()
+            lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
+            self.done, self.returned, self.rejected, self.delays_ms = [], [], [], {}
+            is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
+            messages = sum(map(len, lists))
+            self.unanswered -= messages
+            self._answered_messages += messages
+            is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unanswered)
+            takes_more = not (is_last or self.is_ending.is_set())
+            credit = max(0, self.prefetch - (self.granted - self._answered_messages)) if takes_more else 0
+            if messages or credit or is_keepalive:
+                self.requests += 1
+                self.granted += credit
+                if messages:
+                    self._unconfirmed.append((self.requests, messages))
+                done, returned, rejected = (_ranges(ids, delays_ms) for ids in lists)
+                request = pb.ConsumeRequest(
+                    credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
+                )
+                if self._counts_bytes:
+                    request.credit_bytes, self.answered_bytes = self.answered_bytes, 0
+                if delays_ms:
+                    request.return_delays_ms.extend(delays_ms.get(id_, 0) for id_ in returned.ids)
+                await call.write(request)
+            if is_last and not self.unsent:  # otherwise more answers came during the write
+                await call.done_writing()
+                return
+
+    def _schedule_keepalive(self, call: Any) -> None:
+        self._keepalive = asyncio.get_running_loop().call_later(limits.STREAM_KEEPALIVE_S, self._keep_alive, call)
+
+    def _keep_alive(self, call: Any) -> None:
+        if self._responds_to_keepalives and self._silent_keepalives >= SILENT_KEEPALIVES_MAX:
+            call.cancel()  # the member behind a proxy is gone: the proxy itself still answers HTTP/2 pings
+            return
+        self._silent_keepalives += 1
+        self._is_keepalive_due = True
+        self.has_news.set()
+        self._schedule_keepalive(call)
+
+    def note_response(self, response: pb.ConsumeResponse) -> None:
+        """Note which answers a member has stored. It tells only how many of them were too late."""
+        self._silent_keepalives = 0
+        if not response.answered:
+            self._responds_to_keepalives |= not (response.ids or response.ending)
+            return
+        confirmed = []
+        while self._unconfirmed and self._unconfirmed[0][0] <= response.answered:
+            confirmed.append(self._unconfirmed.popleft())
+        if (late := response.answered_too_late - self._late_messages) > 0:
+            self._late_messages += late
+            are_all_late = late >= sum(messages for _, messages in confirmed)
+            self.late.update((request, are_all_late) for request, _ in confirmed)
+            log.warning("queue %r: the lease of %d messages expired before their ack or nack", self.queue, late)
+        self.stored_requests = response.answered
+        self._has_stored.set()
+
+    def end(self) -> None:
+        """Note that the stream is over, and log what the program has lost by that."""
+        self.is_over = True
+        self._has_stored.set()
+        if self._keepalive is not None:
+            self._keepalive.cancel()
+        in_work = 0 if self._closing.is_set() else self.in_work  # at a close, they are requeued on purpose
+        if in_work or self.unconfirmed:
+            text = "queue %r: the stream ended with %d unacked messages and %d unconfirmed acks; expect redeliveries"
+            log.warning(text, self.queue, in_work, self.unconfirmed)
+
+    async def wait_until_stored(self, request: int, timeout_s: float) -> None:
+        """Return once the answers of a request are stored.
+
+        Raises:
+            AckError: they came too late, or the stream ended first.
+            UnavailableError: the timeout passed first.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self.stored_requests < request and not self.is_over:
+                    self._has_stored.clear()
+                    await self._has_stored.wait()
+        except TimeoutError:
+            text = f"no member confirmed the ack within {timeout_s:g} s; whether it is stored is unknown"
+            raise UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True) from None
+        if request in self.late:
+            raise _not_stored("a lease had expired", "LEASE_EXPIRED", is_certain=self.late[request])
+        if self.stored_requests < request:
+            raise _not_stored("the stream ended first", "STREAM_ENDED", is_certain=request > self.requests)
+
+    async def flush(self, timeout_s: float) -> None:
+        """Wait until the answers given so far are stored, or raise as `wait_until_stored` does."""
+        if self.unconfirmed:
+            await self.wait_until_stored(self.requests + 1 if self.unsent else self._unconfirmed[-1][0], timeout_s)
+
+
+def _not_stored(why: str, reason: str, *, is_certain: bool) -> AckError:
+    outcome = "the message is delivered again" if is_certain else "the message may be delivered again"
+    return AckError(
+        f"the ack or nack was not confirmed, because {why}: {outcome}", reason, outcome_unknown=not is_certain
+    )
+
+
+def _ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
+    """Return numbers as ranges. Messages with different delays are in different ones."""
+    ids.sort()
+    starts = [
+        at
+        for at, (before, number) in enumerate(pairwise(ids), 1)
+        if number - before != 1 or (delays_ms and delays_ms.get(before) != delays_ms.get(number))
+    ]
+    bounds = (0, *starts, len(ids)) if ids else ()
+    return pb.MessageRanges(
+        ids=[ids[start] for start in bounds[:-1]], counts=[end - start for start, end in pairwise(bounds)]
+    )

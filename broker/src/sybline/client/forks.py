@@ -1,0 +1,27 @@
+"""Notices forks by the process id, because servers such as uWSGI fork in C and run none of Python's hooks."""
+
+import os
+from collections.abc import Callable
+
+process = os.getpid()  # as of the last `check`; for paths where a system call costs too much
+_callbacks: list[Callable[[], None]] = []
+
+
+def on_fork(callback: Callable[[], None]) -> Callable[[], None]:
+    """Register a function that a child process calls once, as soon as it notices the fork. Usable as a decorator."""
+    _callbacks.append(callback)
+    return callback
+
+
+def check() -> int:
+    """Return the process id. If it has changed, call the registered functions first."""
+    global process
+    current = os.getpid()
+    if current != process:
+        for callback in _callbacks:
+            callback()
+        process = current
+    return current
+
+
+os.register_at_fork(after_in_child=check)

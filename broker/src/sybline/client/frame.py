@@ -1,0 +1,169 @@
+"""A frame: the messages that travel in one request of a publish stream, and the callers that wait for them."""
+
+import asyncio
+import math
+from collections.abc import Container
+from itertools import repeat
+from typing import Final
+
+from sybline.client.errors import BrokerError, PublishError
+from sybline.client.headers import EncodedHeaders
+from sybline.large_field import LargeField
+from sybline.v1 import streams_pb2 as pb
+
+MESSAGE_COST: Final = 16
+_BODIES: Final = LargeField(pb.PublishRequest, "bodies")
+
+
+class Frame:
+    """Messages that travel together."""
+
+    __slots__ = (
+        "bodies",
+        "deadline_s",
+        "header_numbers",
+        "headers",
+        "is_done",
+        "key",
+        "keys",
+        "runs",
+        "sequence",
+        "size",
+        "waiting",
+    )
+
+    def __init__(self) -> None:
+        self.sequence = 0  # of the first message, once the frame leaves
+        self.is_done = False  # each message has its outcome, if only a timeout
+        self.deadline_s = math.inf  # of the messages for which no caller waits
+        self.waiting: list[tuple[int, asyncio.Future[None], float]] = []  # index in the frame, outcome, deadline
+        self._clear()
+
+    def _clear(self) -> None:
+        self.size = 0
+        self.bodies: list[bytes] = []
+        self.runs: list[tuple[int, int, int]] = []  # first message, number of the key, number of the headers
+        self.key: str | None = None  # of the last message if that has no headers: the next one often has the same
+        self.keys: dict[str, int] = {}
+        self.headers: list[EncodedHeaders] = []  # each set once; the number 0 stands for none
+        self.header_numbers: dict[object, int] = {}  # by the items of the set
+
+    @property
+    def has_unawaited(self) -> bool:
+        """Return whether it has messages for which no caller waits."""
+        return len(self.waiting) < len(self.bodies)
+
+    def add(self, key: str, body: bytes, headers: EncodedHeaders | None) -> None:
+        """Append a message."""
+        key_number = self.keys.setdefault(key, len(self.keys))
+        header_number = 0 if headers is None else self._number_of(headers)
+        if not self.runs or self.runs[-1][1:] != (key_number, header_number):
+            self.runs.append((len(self.bodies), key_number, header_number))
+        self.key = None if header_number else key
+        self.bodies.append(body)
+        self.size += len(body) + MESSAGE_COST
+
+    def _number_of(self, headers: EncodedHeaders) -> int:
+        number = self.header_numbers.get(headers.items)
+        if number is None:
+            self.headers.append(headers)
+            number = self.header_numbers[headers.items] = len(self.headers)
+            self.size += headers.size
+        return number
+
+    def request(self, producer: bytes) -> bytes:
+        """Return the frame as it travels. Neighbours of one size share a row only if their whole run has that size."""
+        sizes = list(map(len, self.bodies))
+        counts: list[int] = []
+        row_sizes: list[int] = []
+        key_numbers: list[int] = []
+        header_numbers: list[int] = []
+        ends = [*(start for start, _, _ in self.runs[1:]), len(sizes)]
+        for (start, key_number, header_number), end in zip(self.runs, ends, strict=True):
+            of_run, rows = sizes[start:end], 1
+            if of_run.count(of_run[0]) == len(of_run):
+                counts.append(len(of_run))
+                row_sizes.append(of_run[0])
+            else:
+                rows = len(of_run)
+                counts += repeat(1, rows)
+                row_sizes += of_run
+            key_numbers += repeat(key_number, rows)
+            header_numbers += repeat(header_number, rows)
+        request = pb.PublishRequest(
+            producer=producer,
+            sequence=self.sequence,
+            routing_keys=self.keys,
+            counts=counts,
+            sizes=row_sizes,
+        )
+        if len(self.keys) > 1:
+            request.key_numbers.extend(key_numbers)
+        if self.headers:
+            request.header_numbers.extend(header_numbers)
+            request.headers.extend((pb.Headers(), *(each.message for each in self.headers)))
+        return _BODIES.encode(request, self.bodies)
+
+    def settle(self, refusals: list[pb.PublishRefusal]) -> PublishError | None:
+        """Tell the callers that wait, and return the first error that no caller waits for."""
+        self.is_done = True
+        errors = {
+            place: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
+            for refusal in refusals
+            for place in range(refusal.sequence - self.sequence, refusal.sequence - self.sequence + refusal.count)
+        }
+        for place, future, _ in self.waiting:
+            error = errors.pop(place, None) if errors else None
+            if future.done():
+                continue
+            if error is None:
+                future.set_result(None)
+            else:
+                future.set_exception(error)
+        return next(iter(errors.values()), None)
+
+    def fail(self, error: BrokerError) -> bool:
+        """Fail all messages. Return whether that concerns one for which no caller waits."""
+        for _, future, _ in self.waiting:
+            if not future.done():
+                future.set_exception(error)
+        was_done, self.is_done = self.is_done, True
+        return self.has_unawaited and not was_done
+
+    def expire(self, now_s: float, error: BrokerError, *, is_sent: bool) -> bool:
+        """Fail the messages whose deadline has passed. Return whether one for which no caller waits is among them.
+
+        Messages that are not sent yet are removed, so that they are certainly not stored.
+        """
+        expired = set()
+        for place, future, deadline_s in self.waiting:
+            if deadline_s <= now_s:
+                expired.add(place)
+                if not future.done():
+                    future.set_exception(error)
+        has_lost_unawaited = self.deadline_s <= now_s and self.has_unawaited and not self.is_done
+        if has_lost_unawaited:
+            expired |= set(range(len(self.bodies))) - {place for place, _, _ in self.waiting}
+        if expired and not is_sent:
+            self._remove(expired)
+        self.is_done = self.next_deadline_s(now_s) is None
+        return has_lost_unawaited
+
+    def next_deadline_s(self, now_s: float) -> float | None:
+        """Return the earliest deadline that has not passed; None: no message has time left."""
+        deadlines = [deadline_s for _, _, deadline_s in self.waiting if deadline_s > now_s]
+        if self.has_unawaited and self.deadline_s > now_s:
+            deadlines.append(self.deadline_s)
+        return min(deadlines, default=None)
+
+    def _remove(self, places: Container[int]) -> None:
+        bodies, runs, keys, headers = self.bodies, self.runs, list(self.keys), [None, *self.headers]
+        ends = [*(start for start, _, _ in runs[1:]), len(bodies)]
+        self._clear()
+        moved = {}
+        for (start, key_number, header_number), end in zip(runs, ends, strict=True):
+            for place in range(start, end):
+                if place not in places:
+                    moved[place] = len(self.bodies)
+                    self.add(keys[key_number], bodies[place], headers[header_number])
+        self.waiting = [(moved[place], future, ends_s) for place, future, ends_s in self.waiting if place in moved]

@@ -1,0 +1,99 @@
+"""Calls the handler of `run` for one message, and acks the message only if the handler's code has run."""
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from typing import Any, Final, Protocol, TypeVar
+
+from sybline.client.message import Confirmation, Message
+
+RETRY_DELAY_S: Final = (2.0, 600.0)  # after the second failure of a message, and at most; each failure doubles it
+_DOUBLINGS_MAX: Final = 32
+
+
+class _Answerable(Protocol):
+    @property
+    def failures(self) -> int: ...
+    def ack(self) -> object: ...
+    def nack(self, *, delay: float = ...) -> object: ...
+
+
+M = TypeVar("M", bound=_Answerable)
+
+
+def check_functions(handle: object, on_error: object, *, is_async: bool) -> None:
+    """Raise TypeError if it is clear before the first message that calling a function would not run its code."""
+    for name, function in (("handle", handle), *([] if on_error is None else [("on_error", on_error)])):
+        if not callable(function):
+            raise TypeError(f"{name} must be a function, not {type(function).__name__}")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"{name} is a generator function, so calling it would not run its code: remove `yield`")
+        if not is_async and inspect.iscoroutinefunction(function):
+            text = f"{name} is an `async def` function, which the blocking run() cannot await"
+            raise TypeError(f"{text}: use a plain function, or `async with sybline.connect(…)`")
+
+
+def retry_delay_s(failures: int) -> float:
+    """Return the delay for a message that has just failed, after so many earlier failures.
+
+    Without a delay, a message that always fails would be the first one at each start of the program.
+    """
+    return min(RETRY_DELAY_S[0] * 2.0 ** min(failures - 1, _DOUBLINGS_MAX), RETRY_DELAY_S[1]) if failures else 0.0
+
+
+def handle_blocking(
+    message: M,
+    handle: Callable[[M], object],
+    on_error: Callable[[M, Exception], object] | None,
+    before_last_nack: Callable[[], None],
+) -> None:
+    """Handle a message in this thread. `before_last_nack` is called if an exception is about to end the run."""
+    try:
+        result = handle(message)
+    except Exception as error:  # noqa: BLE001 - the edge to the program's code
+        is_handled = False
+        try:
+            if on_error is None:
+                raise
+            _check_result("on_error", on_error(message, error), is_async=False)
+            is_handled = True
+        finally:
+            if not is_handled:
+                before_last_nack()
+            message.nack(delay=retry_delay_s(message.failures))
+    else:
+        _check_result("handle", result, is_async=False)
+        message.ack()
+
+
+async def handle_async(
+    message: Message, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
+) -> None:
+    """Handle a message in this task. After a cancellation it has no answer, so `close` requeues it."""
+    try:
+        result = handle(message)
+        if inspect.isawaitable(result):
+            result = await result
+    except Exception as error:  # noqa: BLE001 - the edge to the program's code
+        try:
+            if on_error is None:
+                raise
+            result = on_error(message, error)
+            _check_result("on_error", await result if inspect.isawaitable(result) else result, is_async=True)
+        finally:
+            message.nack(delay=retry_delay_s(message.failures))
+    else:
+        if result is not None:
+            _check_result("handle", result, is_async=True)
+        message.ack()
+
+
+def _check_result(name: str, result: Any, *, is_async: bool) -> None:
+    """Raise TypeError for a result that stands for work which has not been done."""
+    if result is None or (is_async and isinstance(result, Confirmation | asyncio.Future)):
+        return  # an ack that was given, or a task that runs by itself
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()  # this error replaces Python's warning
+        advice = "an `await` may be missing" if is_async else "the blocking run() needs a plain function"
+        raise TypeError(f"{name} returned a {type(result).__name__}, whose code has not run: {advice}")

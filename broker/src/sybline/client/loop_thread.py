@@ -1,0 +1,195 @@
+"""An event loop in a thread of its own, which runs coroutines for threads and greenlets that block."""
+
+import asyncio
+import queue
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
+
+from sybline.client import forks, green
+from sybline.client.errors import ClosedError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+_STOP_S: Final = 10.0
+WAKE_S: Final = 1.0  # a Ctrl-C that comes just before Python begins to wait has no effect until the wait ends
+
+
+class Handover(Protocol[T]):
+    """A queue from the loop's thread to callers that block."""
+
+    def put(self, item: T, /) -> None: ...
+    def get(self, *, timeout: float) -> T: ...
+    def empty(self) -> bool: ...
+
+
+def new_handover() -> Handover[Any]:
+    """Return a queue whose `get` suits the process: it lets other greenlets run, if there are any."""
+    return green.GreenQueue() if green.library() else queue.SimpleQueue()
+
+
+class _Work(Generic[T]):
+    """A coroutine that the loop's thread makes and runs for another thread."""
+
+    def __init__(
+        self, function: Callable[[], Coroutine[Any, Any, T]], tell: "Callable[[asyncio.Task[T]], object]"
+    ) -> None:
+        self._function = function
+        self._tell = tell  # called at the end, in the loop's thread
+        self._task: asyncio.Task[T] | None = None
+
+    def begin(self) -> None:
+        """Make the coroutine and run it."""
+        self._task = asyncio.create_task(self._run())
+        self._task.add_done_callback(self._end)
+
+    async def _run(self) -> T:
+        return await self._function()  # inside the task, so that a TypeError for wrong arguments reaches the caller
+
+    def _end(self, task: "asyncio.Task[T]") -> None:
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio complains if an interrupted thread does not fetch it
+        self._tell(task)
+
+    def cancel(self) -> None:
+        """Cancel the coroutine, if it began."""
+        if self._task is not None:
+            self._task.cancel()
+
+    @property
+    def has_ended(self) -> bool:
+        """Return whether there is a result or an error."""
+        return self._task is not None and self._task.done()
+
+
+class LoopThread:
+    """An event loop in a thread, which carries out coroutines for other threads."""
+
+    def __init__(self) -> None:
+        self._process = forks.check()
+        self._calls: deque[Callable[[], object]] = deque()
+        self._is_woken = self._is_stopping = False
+        self._ended: Handover[None] = new_handover()
+        self._thread: threading.Thread | None = None
+        self._loop: asyncio.AbstractEventLoop
+        if green.library():
+            self._loop = green.NativeLoop()
+            green.start_native_thread(self._serve)
+        else:
+            self._loop = asyncio.new_event_loop()
+            self._thread = threading.Thread(target=self._serve, name="sybline", daemon=True)
+            self._thread.start()
+
+    def _serve(self) -> None:
+        try:
+            self._loop.run_forever()
+            self._loop.run_until_complete(_cancel_others())
+        finally:
+            self._loop.close()
+            self._ended.put(None)
+
+    def run(self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
+        """Run a coroutine, and return its result. An interrupt, such as Ctrl-C, cancels it.
+
+        The loop's thread makes the coroutine, and tells its end by a queue. So an interrupt leaves no coroutine behind
+        that never began, and no lock that the loop needs, wherever it meets this thread.
+        """
+        self.check()
+        if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself
+            raise RuntimeError("a blocking call cannot be made in the client's own thread")
+        ended: Handover[asyncio.Task[T]] = new_handover()
+        work = _Work(partial(function, *values, **options), ended.put)
+        try:
+            self._schedule(self._begin, work)
+            while True:
+                with suppress(queue.Empty):
+                    task = ended.get(timeout=WAKE_S)
+                    if task.cancelled():  # by `stop`, which another thread called
+                        raise ClosedError(outcome_unknown=True)
+                    return task.result()
+                self.check()
+        finally:
+            if not work.has_ended:
+                with suppress(ClosedError):
+                    self._schedule(work.cancel)
+
+    def start(
+        self, function: Callable[[], Coroutine[Any, Any, None]], tell: "Callable[[asyncio.Task[None]], object]"
+    ) -> None:
+        """Begin a coroutine. `tell` is called at its end, in the loop's thread."""
+        self.check()
+        self._schedule(self._begin, _Work(function, tell))
+
+    def _begin(self, work: "_Work[Any]") -> None:
+        self._carry_out()  # first what `call` was told before, also if an interrupt kept it from waking the loop
+        work.begin()
+
+    def call(self, function: Callable[[], object]) -> None:
+        """Call a function soon. Many calls wake the loop once, because each change between threads takes long."""
+        self.check()
+        self._calls.append(function)
+        if not self._is_woken:
+            self._is_woken = True
+            self._schedule(self._carry_out)
+
+    def _carry_out(self) -> None:
+        self._is_woken = False  # first: what comes from now on wakes the loop again
+        while self._calls:
+            self._calls.popleft()()
+
+    def _schedule(self, function: Callable[..., object], *values: object) -> None:
+        try:
+            self._loop.call_soon_threadsafe(function, *values)
+        except RuntimeError:  # another thread has stopped the loop
+            raise ClosedError from None
+
+    @property
+    def is_inherited(self) -> bool:
+        """Return whether this belongs to the process that forked this one."""
+        return self._process != forks.check()
+
+    @property
+    def has_stopped(self) -> bool:
+        """Return whether the loop has ended."""
+        return self._loop.is_closed()
+
+    def stop_soon(self) -> None:
+        """End the thread, and before it what is still under way, without waiting."""
+        with suppress(ClosedError):
+            self._schedule(self._stop_once)
+
+    def _stop_once(self) -> None:
+        if not self._is_stopping:  # a second `stop` would cut off `_cancel_others`
+            self._is_stopping = True
+            self._loop.stop()
+
+    def stop(self) -> None:
+        """End the thread, and wait for that."""
+        self.stop_soon()
+        self.join()
+
+    def join(self) -> None:
+        """Wait until the thread has ended."""
+        if self._thread is not None:
+            self._thread.join(2 * _STOP_S)
+        elif not self.has_stopped:
+            with suppress(queue.Empty):
+                self._ended.put(self._ended.get(timeout=2 * _STOP_S))  # put back for other callers
+
+    def check(self) -> None:
+        """Raise ClosedError if nothing is carried out here any more."""
+        if self.is_inherited:
+            raise ClosedError("this object belongs to the process that forked this one: create a new one here")
+        if self.has_stopped:
+            raise ClosedError
+
+
+async def _cancel_others() -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    if others:
+        await asyncio.wait(others, timeout=_STOP_S)

@@ -1,0 +1,59 @@
+"""Checks of what a program publishes. Members would reject a whole frame for some of these mistakes."""
+
+import re
+from collections.abc import Iterable
+from typing import Final, TypeAlias
+
+from sybline import limits
+from sybline.client.errors import PublishError
+
+Body: TypeAlias = bytes | bytearray | memoryview
+_IDEMPOTENCY_KEY: Final = re.compile(f"[!-~]{{1,{limits.IDEMPOTENCY_KEY_BYTES_MAX}}}")
+
+
+def to_bytes(body: Body) -> bytes:
+    """Return a body as bytes. A buffer is copied, so the program may reuse it at once."""
+    if not isinstance(body, bytes | bytearray | memoryview):
+        raise TypeError(f"a body must be bytes, bytearray or memoryview, not {type(body).__name__}")
+    return bytes(body)
+
+
+def to_batch(bodies: Iterable[Body]) -> list[bytes]:
+    """Return several bodies as bytes."""
+    return [body if type(body) is bytes else to_bytes(body) for body in bodies]
+
+
+def check_size(body_bytes: int, header_bytes: int = 0) -> int:
+    """Return the size of a message, or reject one that no cluster accepts. Members apply the cluster's own limit."""
+    size = body_bytes + header_bytes
+    if not body_bytes:
+        raise PublishError("a body must have at least 1 byte", "INVALID_ARGUMENT")
+    if size > limits.BODY_BYTES_MAX:
+        text = (
+            f"message of {size} bytes exceeds the highest limit that a cluster can have, {limits.BODY_BYTES_MAX} bytes"
+        )
+        raise PublishError(text, "INVALID_ARGUMENT")
+    return size
+
+
+def check_idempotency_key(key: str) -> None:
+    """Raise unless members accept this idempotency key."""
+    if not isinstance(key, str):
+        raise TypeError(f"idempotency_key must be a string, not {type(key).__name__}")
+    if not _IDEMPOTENCY_KEY.fullmatch(key):
+        most = limits.IDEMPOTENCY_KEY_BYTES_MAX
+        raise ValueError(f"idempotency_key must be 1 to {most} printable ASCII characters without spaces")
+
+
+def check_key(key: str) -> None:
+    """Reject what cannot be a routing key."""
+    if not isinstance(key, str):
+        raise TypeError(f"a routing key must be a string, not {type(key).__name__}")
+    try:
+        size = len(key.encode())
+    except UnicodeEncodeError as error:
+        raise PublishError(f"a routing key must be text: {key!a}", "INVALID_ARGUMENT") from error
+    if not 0 < size <= limits.QUEUE_NAME_BYTES_MAX:
+        raise PublishError(
+            f"a routing key has 1 to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}", "INVALID_ARGUMENT"
+        )

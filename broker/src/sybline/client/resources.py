@@ -1,0 +1,49 @@
+"""What a broker has open, and how that is closed: by the program, or after the program has dropped the broker."""
+
+import asyncio
+from contextlib import suppress
+from weakref import WeakSet
+
+from sybline.client.connection import Connection
+from sybline.client.errors import BrokerError
+from sybline.client.publisher import Publisher
+from sybline.client.subscription import Subscription
+from sybline.client.timeouts import wait_limit_s
+
+
+class Resources:
+    """The connection and its streams. It holds no reference to its broker, so an abandoned broker can be collected."""
+
+    def __init__(self, connection: Connection, timeout: float) -> None:
+        self.connection = connection
+        self.publisher = Publisher(connection, timeout)  # of the broker's own `publish`
+        self.publishers = WeakSet((self.publisher,))
+        self.subscriptions: WeakSet[Subscription] = WeakSet()
+        self._timeout = timeout
+
+    async def flush(self) -> None:
+        """Wait until buffered messages and acks are stored. Those that are not have been logged."""
+        await asyncio.gather(*(each.flush() for each in self._streams()), return_exceptions=True)
+
+    def _streams(self) -> list[Publisher | Subscription]:
+        return [*self.subscriptions, *self.publishers]
+
+    async def close(self) -> None:
+        """Send what is buffered, end all streams, and log out.
+
+        Raises:
+            BrokerError: a message passed to `send` was not confirmed, and no `flush` has reported that yet.
+        """
+        if self.connection.is_inherited:
+            return
+        try:
+            for outcome in await asyncio.gather(*(each.close() for each in self._streams()), return_exceptions=True):
+                if isinstance(outcome, BaseException):
+                    raise outcome
+        finally:
+            await self.connection.close(wait_limit_s(None, self._timeout))
+
+    async def close_abandoned(self) -> None:
+        """Close for a program that is not there to get an error. Publishers have logged theirs."""
+        with suppress(BrokerError, TypeError):
+            await self.close()

@@ -1,0 +1,260 @@
+"""Consuming by a stream: messages come by themselves, answers go in groups.
+
+A message belongs to the stream that brought it. When a member ends a stream, the consumer opens another one for
+further messages and answers the old ones where they came from. When a stream breaks, the members deliver every message
+again whose answer they had not stored yet; `Message.is_lost` tells.
+"""
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import grpc
+
+from sybline.client.connection import PAUSE_S, Connection, SessionChannel
+from sybline.client.consume_stream import ConsumeStream
+from sybline.client.delivery import read_rows
+from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.message import Message
+from sybline.client.streams import converse
+from sybline.client.supply import Supply
+from sybline.client.timeouts import wait_limit_s
+from sybline.large_field import LargeField
+from sybline.v1 import streams_pb2 as pb
+
+_PATH: Final = "/sybline.v1.Streams/Consume"
+_BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
+_CLOSE_S: Final = 10.0
+_TURNS_MAX: Final = 8  # of the loop; to finish one write and to begin the next takes gRPC about four
+
+
+class Subscription:
+    """Keeps a stream open that brings messages to a consumer. It does not know that, so that nothing keeps it."""
+
+    def __init__(
+        self, connection: Connection, queue: str, prefetch: int | None, prefetch_bytes: int, timeout: float
+    ) -> None:
+        self.timeout = timeout  # the broker's
+        self.is_stopped = False  # the program gets no further message
+        self.messages: deque[Message] = deque()
+        self._prefetch_bytes = prefetch_bytes
+        self._connection = connection
+        self.queue = queue
+        self._supply = Supply(prefetch)
+        self._has_some = asyncio.Event()
+        self._closing = asyncio.Event()
+        self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
+        self._has_served = False
+        self._error: BaseException | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def begin(self) -> None:
+        """Open a stream, unless there is one."""
+        loop = self._connection.loop()
+        if self._task is None and not (self.is_stopped or self._closing.is_set()):
+            self._loop = loop
+            self._task = asyncio.create_task(self._run())
+            self._task.add_done_callback(self._ended)
+
+    async def wait(self) -> None:
+        """Return when there may be a message.
+
+        Raises:
+            BrokerError: another stream would fail as well.
+            StopAsyncIteration: this is stopped or closed.
+        """
+        if self._error is not None:
+            raise self._error
+        if self.is_stopped or self._closing.is_set():
+            raise StopAsyncIteration
+        self._has_some.clear()
+        await self._has_some.wait()
+
+    def expect(self, in_work: int) -> None:
+        """Let as many messages come as the program works on at a time."""
+        self._supply.expect(in_work)
+        self._ask_for_supply()
+
+    def lack(self) -> None:
+        """Let more messages come, or fewer. The program wants one, and there is none."""
+        self._supply.lack(sum(stream.in_work for stream in self._streams), asyncio.get_running_loop().time())
+        self._ask_for_supply()
+
+    def set_prefetch(self, prefetch: int) -> None:
+        """Change how many messages may be here and not answered yet."""
+        self._supply.fix(prefetch)
+        self._ask_for_supply()
+
+    def _ask_for_supply(self) -> None:
+        for stream in self._streams:
+            if stream.prefetch != self._supply.messages:
+                stream.prefetch = self._supply.messages
+                stream.has_news.set()
+
+    def stop(self) -> None:
+        """Hand out no further message, and keep the streams open for the acks of those in work."""
+        self.is_stopped = True
+        self.messages.clear()
+        self.set_prefetch(0)
+        self._has_some.set()
+
+    def check_connection(self) -> None:
+        """Raise UnavailableError if the cluster is unreachable. A queue that brings nothing may not be empty then."""
+        status = self._connection.status
+        if status.is_failing or not status.is_connected:
+            text = f"no message came in time, and no member is reachable: {status.last_failure}"
+            raise UnavailableError(text, "UNAVAILABLE", retryable=True)
+
+    async def send_answers(self) -> None:
+        """Let the loop run until the answers given so far have left, for a few turns at most."""
+        for _ in range(_TURNS_MAX):
+            await asyncio.sleep(0)
+            if not any(stream.unsent for stream in self._streams):
+                return
+
+    async def flush(self) -> None:
+        """Wait until the answers given so far are stored. Streams log those that are not."""
+        for stream in list(self._streams):
+            with suppress(BrokerError):
+                await stream.flush(self._close_s())
+
+    def _close_s(self) -> float:
+        return min(_CLOSE_S, wait_limit_s(None, self.timeout))
+
+    def abandon(self) -> None:
+        """Close soon. Any thread may call this."""
+        if self._connection.is_inherited:  # the parent's loop must not be woken from here
+            return
+        self._closing.set()  # at once, so that no request asks for a further message
+        if self._loop is not None:
+            with suppress(RuntimeError):  # the loop has ended, and with it the streams
+                self._loop.call_soon_threadsafe(self.close_soon)
+
+    def close_soon(self) -> None:
+        """Close, without a caller that waits for it."""
+        closing = asyncio.create_task(self.close())
+        _abandoned.add(closing)
+        closing.add_done_callback(_abandoned.discard)
+
+    async def close(self) -> None:
+        """Send all answers and end."""
+        self._closing.set()
+        self.messages.clear()  # their streams end now and take no answers
+        self._has_some.set()
+        tasks = [*self._streams.values(), *filter(None, (self._task,))]
+        if self._task is not None:
+            self._task.cancel()
+        for stream, serving in self._streams.items():
+            stream.has_news.set()
+            if not stream.is_open:
+                serving.cancel()
+        if tasks:
+            _, late = await asyncio.wait(tasks, timeout=self._close_s())
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*late, return_exceptions=True)
+
+    # --- streams ---
+    async def _run(self) -> None:
+        """Keep a stream open that brings messages.
+
+        Raises:
+            BrokerError: another stream would fail as well.
+        """
+        clock, pause_s = asyncio.get_running_loop().time, PAUSE_S[0]
+        while True:
+            began_s = clock()
+            stream = ConsumeStream(
+                self.queue,
+                self._closing,
+                self._supply.messages,
+                counts_bytes=self._prefetch_bytes > 0,
+                timeout=self.timeout,
+            )
+            serving = self._streams[stream] = asyncio.create_task(self._serve(stream))
+            serving.add_done_callback(partial(self._forget, stream))
+            ending = asyncio.create_task(stream.is_ending.wait())
+            try:
+                await asyncio.wait((serving, ending), return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                ending.cancel()
+            if stream.is_ending.is_set():
+                pause_s = PAUSE_S[0]
+                continue
+            serving.result()
+            if stream.has_brought or clock() - began_s > PAUSE_S[1]:  # it served, or failed slowly
+                pause_s = PAUSE_S[0]
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S[1])
+
+    def _forget(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
+        self._streams.pop(stream, None)
+        if not serving.cancelled():
+            serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
+
+    def _ended(self, task: "asyncio.Task[None]") -> None:
+        """Keep the error that ended the streams for the program, which waits for a message."""
+        if task.cancelled():
+            self._closing.set()  # by `close`, or by the end of the event loop
+        else:
+            self._error = task.exception()
+        self._has_some.set()
+
+    async def _serve(self, stream: ConsumeStream) -> None:
+        """Open a stream and bring its messages until it is over.
+
+        Raises:
+            BrokerError: another stream would fail as well.
+        """
+        try:
+            session = await self._connection.session(self.timeout)
+        except UnavailableError:
+            if not self._has_served:
+                raise
+            return  # a consumer that has worked outlasts any outage
+        open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
+            _PATH,
+            request_serializer=pb.ConsumeRequest.SerializeToString,
+        )
+        call = open_stream(metadata=session.metadata)
+        stream.is_open = self._has_served = True
+        first = pb.ConsumeRequest(queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes)
+        try:
+            await converse(call, self._read(call, stream, session), stream.answer(call, first))
+        except grpc.aio.AioRpcError as error:
+            self._connection.recover(session, error)
+        finally:
+            stream.end()
+
+    async def _read(self, call: Any, stream: ConsumeStream, session: SessionChannel) -> None:
+        while (raw := await call.read()) is not grpc.aio.EOF:
+            response, bodies, start, _ = _BODIES.decode(raw)
+            if response.ids and not (self.is_stopped or self._closing.is_set()):
+                self._take(stream, response, bodies, start)
+            stream.note_response(response)
+            if response.ids or response.answered:
+                self._connection.status.note_success()
+            else:
+                self._connection.status.note_response()
+            if response.ending:
+                self._connection.move_on(session.channel)
+                stream.is_ending.set()
+                stream.has_news.set()
+
+    def _take(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
+        """Take the messages of a response, whose bodies begin at `at`."""
+        now_s = asyncio.get_running_loop().time()
+        for first, count, size, facts in read_rows(response):
+            for number in range(first, first + count):
+                self.messages.append(Message(stream, number, bodies[at : at + size], facts))
+                at += size
+            stream.unanswered += count
+            self._supply.came(count, now_s)
+        stream.has_brought = True
+        self._has_some.set()
+
+
+_abandoned: set["asyncio.Task[None]"] = set()  # the loop alone would not keep them

@@ -1,0 +1,52 @@
+"""The `timeout` argument of the client's calls, and a timer for many deadlines."""
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Final
+
+from sybline.client.connection import CALL_S
+
+_GAP_S: Final = 0.02  # at least, between two rings of an alarm: each one visits all messages
+_LATE_S: Final = 1.0
+
+
+def check_timeout(timeout: float) -> float:
+    """Return the timeout, or raise if it is not a number of seconds."""
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
+        raise TypeError(f"timeout must be a number of seconds (math.inf for no limit), not {type(timeout).__name__}")
+    if not timeout >= 0:  # also NaN
+        raise ValueError(f"timeout must be 0 or more seconds, not {timeout}")
+    return timeout
+
+
+def wait_limit_s(timeout: float | None, default: float) -> float:
+    """Return how long a call may wait. A timeout of 0 turns retries off, and leaves the time of one attempt."""
+    return (default if timeout is None else check_timeout(timeout)) or CALL_S
+
+
+class Alarm:
+    """One timer for the earliest of many deadlines."""
+
+    def __init__(self, ring: Callable[[float], None]) -> None:
+        """`ring` is called with the time of the loop. It sets the alarm again, if there is another deadline."""
+        self.at_s = math.inf
+        self._ring = ring
+        self._timer: asyncio.TimerHandle | None = None
+
+    def set(self, at_s: float) -> None:
+        """Ring at this time of the loop instead; math.inf: never."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self.at_s, self._timer = at_s, None
+        if at_s < math.inf:
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_at(max(at_s, loop.time() + _GAP_S), self._fire, True)
+
+    def _fire(self, may_defer: bool) -> None:
+        loop = asyncio.get_running_loop()
+        if may_defer and loop.time() > self.at_s + _LATE_S:
+            # The program has blocked the loop, so its messages had no chance to leave or to be confirmed.
+            self._timer = loop.call_later(_LATE_S, self._fire, False)
+        else:
+            self._ring(max(loop.time(), self.at_s))

@@ -1,0 +1,55 @@
+"""The URL of a cluster: `sybline://USER:PASSWORD@HOST:2221,HOST:2221`. Pure."""
+
+import re
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import unquote
+
+from sybline.addresses import parse_member_address
+from sybline.white_space import trim
+
+# `urlsplit` rejects several IPv6 hosts, and its errors quote the password.
+_URL: Final = re.compile(r"sybline://(?:(?P<login>[^/?#]*)@)?(?P<hosts>[^/?#@]+)/*", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Url:
+    """The parts of a URL, decoded. A part that is absent is ""."""
+
+    addresses: tuple[str, ...]  # "host:port"
+    username: str = ""
+    password: str = field(default="", repr=False)
+
+
+def is_url(text: str) -> bool:
+    """Return whether a text is meant as a URL, and not as an address. It may hold a password then."""
+    return "@" in text or ("://" in text and not trim(text).startswith("dns:"))
+
+
+def parse_url(text: str, *, name: str) -> Url:
+    """Return the parts of the URL of a cluster.
+
+    Args:
+        text: The URL.
+        name: Where it comes from, such as the name of a variable, for errors.
+
+    Raises:
+        ValueError: it is malformed. The error repeats no part of the text, because any part may be the password.
+    """
+    found = _URL.fullmatch(trim(text))
+    addresses = None if found is None else _parse_hosts(found["hosts"])
+    if found is None or addresses is None:
+        raise ValueError(
+            f"{name} must be like sybline://USER:PASSWORD@HOST:2221,HOST:2221, without a path or a query; in the "
+            "password, characters such as @ / # ? are written as %40 %2F %23 %3F"
+        )
+    username, _, password = (found["login"] or "").partition(":")
+    return Url(addresses, unquote(username), unquote(password))
+
+
+def _parse_hosts(hosts: str) -> tuple[str, ...] | None:
+    """Return the addresses, or None. The error of an address is dropped, because it quotes the text."""
+    try:
+        return tuple(map(parse_member_address, hosts.split(",")))
+    except ValueError:
+        return None
