@@ -7,6 +7,7 @@ from typing import Any
 
 import grpc
 
+from sybline.v1.streams_pb2 import ConsumeRequest
 from tests.support.channels import open_channel
 from tests.support.client import Metadata
 from tests.support.cluster import CHANNEL_OPTIONS
@@ -20,6 +21,7 @@ class LossyMember(grpc.GenericRpcHandler):
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
         self.streams: Counter[str] = Counter()  # opened so far, by method
+        self.keepalives = 0
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         """Return the handler of any method; it sees bytes."""
@@ -38,6 +40,7 @@ class LossyMember(grpc.GenericRpcHandler):
         async def stream(requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
             self.streams[method] += 1
             is_first = self.streams[method] == 1
+            requests = self._count_keepalives(requests) if method == CONSUME else requests
             forwarded = self._channel.stream_stream(method)(requests, metadata=_session(context))
             try:
                 async for response in forwarded:
@@ -52,6 +55,11 @@ class LossyMember(grpc.GenericRpcHandler):
         if method in (PUBLISH, CONSUME):
             return grpc.stream_stream_rpc_method_handler(stream)
         return grpc.unary_unary_rpc_method_handler(call)
+
+    async def _count_keepalives(self, requests: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        async for request in requests:
+            self.keepalives += ConsumeRequest.FromString(request).keepalive
+            yield request
 
 
 def _session(context: Any) -> Metadata:

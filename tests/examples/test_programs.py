@@ -28,6 +28,12 @@ ROOT = Path(__file__).resolve().parents[2]
 BUILD_S = 1800.0  # a minute of work for Go, and the first time, packages are downloaded
 RUN_S = 600.0  # Maven takes a minute before it starts the program, on a busy machine
 MORE = 1_000  # orders that come while the program consumes
+# A line of each handler, and what follows it here: one order takes longer than the interval of keepalives.
+SLOW_HANDLERS = {
+    "go": ("handled++\n", "if handled == 500 { slow, stop := context.WithTimeout(ctx, 7e9); <-slow.Done(); stop() }\n"),
+    "java": ("handled++;\n", "if (handled == 500) Thread.sleep(7_000);\n"),
+    "node": ("handled += 1;\n", "if (handled === 500) await new Promise((done) => setTimeout(done, 7_000));\n"),
+}
 
 
 @pytest.fixture
@@ -47,7 +53,9 @@ def place(name: str, directory: Path, address: str) -> tuple[Path, dict[str, str
     replaced = 0
     for path in programs.rglob("*.*"):
         if path.is_file() and "localhost:2221" in (text := path.read_text(encoding="utf-8")):
-            path.write_text(text.replace("localhost:2221", address), encoding="utf-8")
+            line, slow = SLOW_HANDLERS[name]
+            assert text.count(line) == 1
+            path.write_text(text.replace("localhost:2221", address).replace(line, line + slow), encoding="utf-8")
             replaced += 1
     assert replaced == 1
     tools = directory / "bin"
@@ -121,3 +129,4 @@ async def test_a_program_stores_and_handles_each_order_once_although_streams_bre
     lines = [line for line in output.read_text().splitlines() if line.startswith(("published", "handled"))]
     assert lines == ["published 10000", *(f"handled {number}" for number in range(1_000, 11_001, 1_000))]
     assert member.streams[PUBLISH] > 1
+    assert member.keepalives  # streams end after a second, unless a handler is still working

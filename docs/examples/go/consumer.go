@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	prefetch  = 100             // unacked messages; 1 if each takes long, because the others have to wait for it
-	keepalive = 5 * time.Second // proxies close a stream that is silent, as it is while a handler works
+	prefetch          = 100             // unacked messages; 1 if each takes long, because the others have to wait for it
+	keepaliveInterval = 5 * time.Second // proxies close a stream that is silent, as it is while a handler works
 )
 
 // consume hands messages to a function until ctx is done.
@@ -45,7 +45,7 @@ func (b *Broker) receive(ctx context.Context, queue string, handle func([]byte) 
 		stream.Send(request) // if a Send fails, Recv returns the reason
 	}
 	send(&sybline.ConsumeRequest{Queue: queue, Credit: prefetch})
-	stopKeepalives := every(keepalive, func() { send(&sybline.ConsumeRequest{Keepalive: true}) })
+	stopKeepalives := every(keepaliveInterval, func() { send(&sybline.ConsumeRequest{Keepalive: true}) })
 	defer stopKeepalives()
 
 	responses := make(chan *sybline.ConsumeResponse)
