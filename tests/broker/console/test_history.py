@@ -26,6 +26,8 @@ def test_there_is_no_rate_before_the_second_sample() -> None:
     history, orders = History(), pb.Queue(name="orders", totals=pb.QueueTotals(published=500))
     history.take([orders], 0.0)
     assert (history.show(orders)["in"], history.sums([orders])) == (None, ([0], [], []))
+    history.take([orders], 3_600.0)
+    assert history.show(orders)["in"] is None, "nor after a long pause"
 
 
 def test_rejections_are_seen_also_if_the_member_reports_only_their_number() -> None:

@@ -57,7 +57,8 @@ class History:
             totals = queue.totals
             published, out = totals.published + totals.moved_in, totals.acked + totals.redriven
             known = self._queues.get(queue.name)
-            if known is None or published < known.published:  # new, or made anew
+            # A queue is new, was created again, or was last sampled so long ago that a mean rate would mislead.
+            if known is None or published < known.published or now_s - known.at_s > _FORGOTTEN_S:
                 known = self._queues[queue.name] = _Queue(now_s, published, out, count_rejected(queue))
                 known.ready.append(queue.counts.ready)  # A rate needs a second sample.
                 continue
