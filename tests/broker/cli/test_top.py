@@ -111,3 +111,10 @@ def test_a_narrow_terminal_shows_fewer_columns_and_whole_numbers() -> None:
     assert shown[100][1] == " ".join(queue).split()
     assert shown[40][0] == ["QUEUE", "READY", "TROUBLE"]
     assert shown[24][1][-1] == "1,234,567"
+
+
+def test_control_characters_in_a_name_are_shown_as_escapes() -> None:
+    console = Console(width=100)
+    with console.capture() as captured:
+        console.print(lay_out(QUEUE_COLUMNS, [("a\u202eb\x1b]0;c", *"1234567")], 100))
+    assert "a\\u202eb\\x1b]0;c" in captured.get()

@@ -8,6 +8,7 @@ from typing import Final
 
 from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
+from sybline.cli.queue_status import consumer_lines, status_rows
 from sybline.cli.results import Shown
 from sybline.cli.tables import show_bytes, show_span, show_table, show_text
 from sybline.client.listing import list_all
@@ -44,7 +45,7 @@ async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
 
 async def show(client: MemberClient, arguments: Namespace) -> Shown:
     """Return one queue."""
-    answer = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name))
+    answer = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
     return Shown(answer.queue, _describe(answer.queue))
 
 
@@ -259,7 +260,7 @@ def _describe(queue: pb.Queue) -> str:
     )
     rows += [(f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())]
     rows += [(f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())]
-    return "\n".join(show_table(rows))
+    return "\n".join([*show_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
 
 
 def _describe_failures(queue: pb.Queue) -> str:

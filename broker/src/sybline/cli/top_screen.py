@@ -19,6 +19,7 @@ from rich.text import Text
 from sybline.cli.stopping import finish
 from sybline.cli.top_figures import MEMBER_COLUMNS, QUEUE_COLUMNS, ClusterFigures, Rows, Watcher
 from sybline.client.errors import Unavailable
+from sybline.invisible_text import escape_controls
 
 _KEYS: Final = 64  # bytes that are read at a time
 _GAP: Final = 2  # spaces between columns
@@ -39,7 +40,7 @@ class Screen:
         """Lay it out for the present size of the terminal."""
         width, height = options.max_width, options.height or console.height
         if self.trouble:
-            yield Text(self.trouble, style="bold red", no_wrap=True, overflow="ellipsis")
+            yield Text(escape_controls(self.trouble), style="bold red", no_wrap=True, overflow="ellipsis")
         if self.figures is None:
             if not self.trouble:
                 yield Text("looking …")
@@ -60,6 +61,7 @@ class Screen:
 
 def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     """Return a table of the columns that fit into this width. Numbers are never cut, only texts."""
+    rows = [tuple(map(escape_controls, row)) for row in rows]
     widths = [max(map(cell_len, cells)) for cells in zip(columns, *rows, strict=True)]
     shown = list(range(len(columns)))
     if "TROUBLE" in columns:  # The most severe trouble is first, so the rest may be cut.

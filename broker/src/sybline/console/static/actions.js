@@ -104,7 +104,9 @@ export function actionsOf(name, state, done) {
     access: () =>
       ask({
         title: `Who may use ${name}`,
-        text: "Roles say what a user may do at all. These lists restrict the queue to users and roles; empty: to none.",
+        text:
+          "Roles say what a user may do at all. These lists restrict the queue to some users and roles. " +
+          "An empty list restricts nobody; a list with only role:DENY admits nobody.",
         fields: [
           {
             name: "producers",

@@ -1,0 +1,26 @@
+"""`sybline queues show` reports a queue's trouble and its consumers."""
+
+import json
+import re
+
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.refusals import refused
+
+
+async def test_a_full_queue_with_a_hanging_consumer_is_shown_as_such(api: Api, typed: Typed) -> None:
+    async with api.client() as client:
+        await client.create_queue("orders", size=2)
+        assert not re.search("trouble|rejected p|CONSUMER", (await typed("queues show orders"))[1])
+        await client.publish_batch([("orders", b"x")] * 2)
+        await client.fetch("orders", 20)
+        api.log.advance(120)
+        with refused("RESOURCE_EXHAUSTED"):
+            await client.publish("orders", b"x")
+        api.log.advance(5)
+        _, shown = await typed("queues show orders")
+        assert re.findall(r"^trouble +([\w ]+):", shown, re.M) == ["full", "rejecting", "old unacked"]
+        assert re.search(r"^rejected publishes +1 for lack of room, the last 5 s ago$", shown, re.M)
+        assert re.search(r"^sybline +127\.0\.0\.1:\d+ +m1 +polling +20 +2 +2 min +\w+$", shown, re.M)
+        [consumer] = json.loads((await typed("queues show orders --output json"))[1])["consumers"]
+        assert (consumer["kind"], consumer["prefetch"], consumer["unacked"]) == ("polling", 20, 2)
