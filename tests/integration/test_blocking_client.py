@@ -64,10 +64,7 @@ broker.publish("scripts", b"hello")
 """
 FORKS = """
 if os.fork() == 0:
-    try:
-        broker.publish("scripts", b"from the child")
-    except sybline.Closed as error:
-        print(error)
+    broker.publish("scripts", b"from the child")
     with connect() as own:
         own.publish("scripts", b"from the child")
     print("published")
@@ -93,8 +90,7 @@ def start(cluster: Cluster, program: str) -> "subprocess.Popen[str]":
 async def test_a_script_may_end_without_closing_and_a_forked_child_connects_again(cluster: Cluster) -> None:
     program = start(cluster, PROGRAM + FORKS)
     printed, _ = program.communicate(timeout=HANG_S)
-    told = "this broker belongs to the process that forked this one: connect again here"
-    assert (printed, program.returncode) == (f"{told}\npublished\n", 0)
+    assert (printed, program.returncode) == ("published\n", 0)
 
 
 async def test_ctrl_c_ends_a_program_that_waits_for_a_message(cluster: Cluster) -> None:

@@ -10,9 +10,9 @@ from tests.support.waiting import HANG_S
 WAIT_S: Final = HANG_S
 
 
-def connect(api: Api, *further: str) -> sybline.Broker:
+def connect(api: Api, *further: str, timeout: float = WAIT_S) -> sybline.Broker:
     """Return a broker of the administrator, with further addresses of members."""
-    return sybline.connect(api.address, *further, username=ADMIN, password=ADMIN_PASSWORD, patience_s=WAIT_S)
+    return sybline.connect(api.address, *further, username=ADMIN, password=ADMIN_PASSWORD, timeout=timeout)
 
 
 def total(api: Api, queue: str = "q") -> int:

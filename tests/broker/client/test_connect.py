@@ -122,3 +122,31 @@ async def test_a_client_that_reaches_no_member_says_whether_it_uses_tls() -> Non
 def test_a_program_without_asyncio_is_told_what_to_write() -> None:
     with pytest.raises(TypeError, match=r"\.blocking\(\)"), sybline.connect("localhost", password="x"):
         pass
+
+
+def test_a_url_has_members_and_login_and_the_variable_does_not_matter(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SYBLINE_URL", "sybline://other:its-password@elsewhere")
+    given = access(monkeypatch, "sybline://sh%6Fp:p%40s:s@a:99,[::1],[::2]:7/")
+    assert (given.addresses, given.user, given.password) == (("a:99", "[::1]:2221", "[::2]:7"), "shop", "p@s:s")
+    given = access(monkeypatch, "sybline://a")
+    assert (given.user, given.password) == ("sybline", "a password")
+    assert access(monkeypatch, "sybline://shop:old@a", password="new").password == "new"
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        ["amqp://shop:secret@a"],
+        ["shop:secret@a"],
+        ["sybline://shop:secret"],
+        ["sybline://shop:secret/@a"],
+        ["sybline://shop:secret@a:x"],
+        ["sybline://shop:secret@a?timeout=1"],
+        ["sybline://shop:secret@a", "b"],
+    ],
+)
+def test_a_wrong_url_is_rejected_without_showing_the_password(given: list[str]) -> None:
+    with pytest.raises(ValueError, match="sybline://USER:PASSWORD@HOST") as error:
+        sybline.connect(*given)
+    assert "secret" not in str(error.value)
+    assert error.value.__context__ is None

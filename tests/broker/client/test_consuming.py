@@ -333,8 +333,10 @@ async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twi
             first = await anext(consumer)
             stopping = asyncio.create_task(other.drain(WAIT_S))
             await broker.publish("q", b"2")
-            second = await anext(consumer)
+            await wait_for(lambda: len(consumer.subscription._streams) == 2, what="the next stream")
+            assert [stream.granted for stream in consumer.subscription._streams] == [1, 0]  # they share the prefetch
             first.ack()
+            second = await anext(consumer)
             second.ack()
             await stopping
             assert (first.body, second.body) == (b"1", b"2")

@@ -5,12 +5,15 @@ import os
 import sys
 from asyncio.subprocess import PIPE
 
+import grpc
 import pytest
+from h2.settings import SettingCodes
 
 import sybline
 from sybline.api.server import ApiServer
 from sybline.client.access import Access
 from sybline.client.http2 import Http2Channel
+from sybline.v1.accounts_pb2 import WhoAmIRequest
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.python_client import WAIT_S, total
@@ -125,3 +128,37 @@ async def test_a_forked_child_connects_and_keeps_no_message_of_its_dead_parent(a
         assert parent.stdin is not None
         parent.stdin.close()
         await parent.wait()
+
+
+@pytest.mark.parametrize(
+    ("status", "code"), [("403", "PERMISSION_DENIED"), ("413", "INVALID_ARGUMENT"), ("502", "UNAVAILABLE")]
+)
+async def test_the_http_status_of_a_proxy_is_named(api: Api, status: str, code: str) -> None:
+    channel = Http2Channel(api.address, Access((api.address,), ADMIN, ADMIN_PASSWORD))
+    call = channel.open_call("/any", bytes, bytes, (), None)
+    call.take_headers([(":status", status)])
+    with pytest.raises(grpc.aio.AioRpcError, match=f"HTTP status {status}") as raised:
+        await call.read()
+    assert raised.value.code().name == code
+    call.cancel()
+    await channel.close()
+
+
+async def test_calls_above_the_limit_of_the_peer_wait(api: Api) -> None:
+    async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
+        (connection,) = broker._connection._member().channel._connections
+        connection._h2.remote_settings[SettingCodes.MAX_CONCURRENT_STREAMS] = 2
+        connection._h2.remote_settings.acknowledge()
+        await asyncio.gather(*(broker._connection.ask("Accounts.WhoAmI", WhoAmIRequest()) for _ in range(10)))
+
+
+async def test_any_data_counts_as_the_response_to_a_ping(api: Api) -> None:
+    async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
+        (connection,) = broker._connection._member().channel._connections
+        connection._heard = False
+        await broker.ping()
+        connection._check_pong()
+        assert not connection._transport.is_closing()
+        connection._heard = False
+        connection._check_pong()
+        assert connection._transport.is_closing()

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import random
+from array import array
 from dataclasses import replace
 from typing import Any
 
@@ -10,11 +11,13 @@ import pytest
 
 import sybline
 from sybline import limits
+from sybline.api import publish_stream
+from sybline.api.parts import ApiParts
 from sybline.api.server import ApiServer
 from sybline.client import publisher
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply
-from tests.support.api_server import Api
+from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
@@ -263,3 +266,54 @@ async def test_a_caller_that_gives_up_a_list_leaves_no_error_that_nothing_asks_f
     del publishing
     gc.collect()
     assert not reported
+
+
+async def test_a_buffer_is_copied_when_it_is_published(broker: sybline.Broker) -> None:
+    buffer = bytearray(b"ab")
+    await broker.publish_many("q", [buffer, memoryview(array("H", [0x0101])), memoryview(b"abc")[::2]])
+    async with broker.publisher() as messages:
+        await messages.send("q", buffer)
+        buffer[0] = 0
+    async with broker.consume("q") as consumer:
+        assert [(await anext(consumer)).body for _ in range(4)] == [b"ab", b"\1\1", b"ac", b"ab"]
+
+
+async def test_a_message_with_an_idempotency_key_is_stored_once(api: Api, broker: sybline.Broker) -> None:
+    await broker.create_queue("small", max_messages=1)
+    async with connect(api) as restarted:
+        for each in (broker, restarted):
+            await each.publish("small", bytearray(b"x"), idempotency_key="order-7")
+    assert total(api, "small") == 1
+    for key, idempotency_key, retryable in (
+        ("small", "order-8", True),
+        ("nowhere", "a", False),
+        ("q", "order-7", False),
+    ):
+        with pytest.raises(sybline.PublishError) as raised:
+            await broker.publish(key, b"x", idempotency_key=idempotency_key)
+        assert raised.value.retryable == retryable
+    for idempotency_key, headers in (("", {}), ("a b", {}), ("ä", {}), ("a", {"b": "c"})):
+        with pytest.raises(ValueError, match="idempotency_key"):
+            await broker.publish("q", b"x", headers, idempotency_key=idempotency_key)
+    assert total(api) == 0
+
+
+@pytest.mark.parametrize("end_of_stream", ["none", "by an old member", "by gRPC"])
+async def test_the_body_limit_is_that_of_the_cluster_and_a_larger_message_fails_alone(
+    end_of_stream: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    most = 5 * limits.MIB
+    if end_of_stream == "by an old member":
+        monkeypatch.setattr(publish_stream, "_is_single_message", lambda _, size: size < most + limits.KIB)
+    elif end_of_stream == "by gRPC":
+        monkeypatch.setattr(ApiParts, "read_bytes_max", most + limits.KIB)
+    async with serving_api(body_bytes_max=most) as api, connect(api) as broker:
+        await broker.create_queue("q")
+        with pytest.raises(sybline.BatchPublishError) as raised:
+            await broker.publish_many("q", [b"1", bytes(most - 100), bytes(most + 2 * limits.KIB), b"2"], {"a": "b"})
+        assert {place: type(error) for place, error in raised.value.errors.items()} == {2: sybline.PublishError}
+        with pytest.raises(sybline.PublishError):
+            await broker.publish("q", bytes(most + 2 * limits.KIB), idempotency_key="a")
+        async with broker.consume("q") as consumer:
+            assert [len((await anext(consumer)).body) for _ in range(3)] == [1, most - 100, 1]
+        assert total(api) == 3

@@ -349,7 +349,7 @@ class Connection:
                 failures += 1
                 if failures % len(self._addresses) and clock() + PAUSE_S[0] < deadline.ends_s:
                     continue  # another member may do it at once
-                if clock() + pause_s >= deadline.retry_until_s:
+                if clock() + pause_s + PAUSE_S[0] >= deadline.retry_until_s:  # an attempt needs some time
                     raise self._unavailable(error) from error
             await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
             pause_s = min(2 * pause_s, PAUSE_S[1])

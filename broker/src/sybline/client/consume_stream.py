@@ -1,8 +1,8 @@
 """The client's side of one consume stream: it sends acks, credit and keepalives, and knows which acks are stored."""
 
 import asyncio
-from collections import deque
-from collections.abc import Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
 from itertools import pairwise
 from typing import Any, Final
 
@@ -64,19 +64,27 @@ class ConsumeStream:
         """Return how many messages the program has not answered."""
         return self.unanswered - self.unsent
 
-    async def answer(self, call: Any, first: pb.ConsumeRequest) -> None:
-        """Send answers, with credit for as many further messages, and end the stream when it is of no more use."""
+    async def answer(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
+        """Send answers, with credit for as many further messages, and end the stream when it is of no more use.
+
+        `pass_credit_on` is called instead when this stream brings no further messages.
+        """
         self._schedule_keepalive(call)
         await call.write(first)
         while True:
             await self.has_news.wait()
             self.has_news.clear()
             lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
-            self.done, self.returned, self.rejected, self.delays_ms = [], [], [], {}
+            self.done, self.returned, self.rejected = map(_take_repeats, lists)
+            self.delays_ms = {}
+            if self.unsent:
+                self.has_news.set()
             is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
             messages = sum(map(len, lists))
             self.unanswered -= messages
             self._answered_messages += messages
+            if self.is_ending.is_set():
+                pass_credit_on()
             is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unanswered)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._answered_messages)) if takes_more else 0
@@ -169,6 +177,18 @@ def _not_stored(why: str, reason: str, *, is_certain: bool) -> AckError:
     return AckError(
         f"the ack or nack was not confirmed, because {why}: {outcome}", reason, outcome_unknown=not is_certain
     )
+
+
+def _take_repeats(ids: list[int]) -> list[int]:
+    """Remove and return the ids that occur again, for the next request.
+
+    A message whose lease has expired may come twice on one stream, and members reject a request that names it twice.
+    """
+    if len(set(ids)) == len(ids):
+        return []
+    counts = Counter(ids)
+    ids[:] = counts
+    return list((counts - Counter(ids)).elements())
 
 
 def _ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:

@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from sybline.client.message import Confirmation, Message
 
-RETRY_DELAY_S: Final = (2.0, 600.0)  # after the second failure of a message, and at most; each failure doubles it
+RETRY_DELAY_S: Final = (5.0, 600.0)  # after the second failure of a message, and at most; each failure doubles it
 _DOUBLINGS_MAX: Final = 32
 
 

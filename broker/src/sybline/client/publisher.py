@@ -442,7 +442,7 @@ def _is_oversized(frame: Frame) -> bool:
 
 def _after_sending(error: BrokerError) -> BrokerError:
     """Return the error for messages that an earlier stream may have stored."""
-    text = f"whether the message is stored is unknown, and now no stream can begin: {error}"
+    text = f"whether the message is stored is unknown, and it cannot be sent again: {error}"
     if isinstance(error, AccessError):
         return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
     return type(error)(text, error.reason, outcome_unknown=True)

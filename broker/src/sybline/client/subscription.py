@@ -89,10 +89,16 @@ class Subscription:
         self._ask_for_supply()
 
     def _ask_for_supply(self) -> None:
+        prefetch = self._free_prefetch()
         for stream in self._streams:
-            if stream.prefetch != self._supply.messages:
-                stream.prefetch = self._supply.messages
+            if stream.prefetch != prefetch and not stream.is_ending.is_set():
+                stream.prefetch = prefetch
                 stream.has_news.set()
+
+    def _free_prefetch(self) -> int:
+        """Return the prefetch of the newest stream. Unacked messages of the streams before it count as well."""
+        held = sum(stream.unanswered for stream in self._streams if stream.is_ending.is_set())
+        return max(0, self._supply.messages - held)
 
     def stop(self) -> None:
         """Hand out no further message, and keep the streams open for the acks of those in work."""
@@ -170,7 +176,7 @@ class Subscription:
             stream = ConsumeStream(
                 self.queue,
                 self._closing,
-                self._supply.messages,
+                self._free_prefetch(),
                 counts_bytes=self._prefetch_bytes > 0,
                 timeout=self.timeout,
             )
@@ -192,6 +198,7 @@ class Subscription:
 
     def _forget(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
         self._streams.pop(stream, None)
+        self._ask_for_supply()
         if not serving.cancelled():
             serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
 
@@ -223,7 +230,7 @@ class Subscription:
         stream.is_open = self._has_served = True
         first = pb.ConsumeRequest(queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes)
         try:
-            await converse(call, self._read(call, stream, session), stream.answer(call, first))
+            await converse(call, self._read(call, stream, session), stream.answer(call, first, self._ask_for_supply))
         except grpc.aio.AioRpcError as error:
             self._connection.recover(session, error)
         finally:

@@ -8,7 +8,8 @@ from typing import Final
 from sybline.client.connection import CALL_S
 
 _GAP_S: Final = 0.02  # at least, between two rings of an alarm: each one visits all messages
-_LATE_S: Final = 1.0
+_LATE_S: Final = 1.0  # an alarm that is so late was held up by a blocked loop …
+_CATCH_UP_S: Final = 1.0  # … and is put off once by so long
 
 
 def check_timeout(timeout: float) -> float:
@@ -47,6 +48,6 @@ class Alarm:
         loop = asyncio.get_running_loop()
         if may_defer and loop.time() > self.at_s + _LATE_S:
             # The program has blocked the loop, so its messages had no chance to leave or to be confirmed.
-            self._timer = loop.call_later(_LATE_S, self._fire, False)
+            self._timer = loop.call_later(_CATCH_UP_S, self._fire, False)
         else:
             self._ring(max(loop.time(), self.at_s))
