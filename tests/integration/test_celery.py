@@ -1,14 +1,21 @@
 """A Celery application on a cluster: the one of docs/celery.md, with real workers."""
 
+import asyncio
+import json
 import os
 import re
+import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
+from typing import Any
+from urllib.parse import quote
 
 import pytest
 
+import sybline
+from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.waiting import HANG_S, wait_for
 
@@ -18,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 READY_S = DONE_S = END_S = HANG_S
 TASKS = 60
 FURTHER_TASKS = """
-import os, time
+import os, signal, time
 
 
 def note(effect):
@@ -45,22 +52,35 @@ def hold():
     while not os.path.exists("released"):
         time.sleep(0.05)
     note("hold ended")
+
+
+@app.task
+def crash():
+    os.killpg(0, signal.SIGKILL)  # the worker and its children
 """
 
 
 class Application:
     """The application in a directory, its workers, and what their tasks did."""
 
-    def __init__(self, directory: Path, cluster: Cluster) -> None:
+    def __init__(self, directory: Path, addresses: Sequence[str]) -> None:
         self.directory = directory
         self.workers: list[subprocess.Popen[bytes]] = []
         self.environment = {"PATH": os.environ["PATH"], "SYB_PASSWORD": ADMIN_PASSWORD, "PYTHONPATH": str(directory)}
         page = (ROOT / "docs/celery.md").read_text(encoding="utf-8")
         program = re.search(r"```python\n(.*?)```", page, flags=re.DOTALL)
         assert program is not None
-        text = program[1].replace("localhost:2221", ",".join(cluster.addresses)).replace("//sybline@", f"//{ADMIN}@")
+        text = program[1].replace("localhost:2221", ",".join(addresses)).replace("//sybline@", f"//{ADMIN}@")
         (directory / "shop.py").write_text(text + FURTHER_TASKS)
         (directory / "effects").touch()
+
+    def configure(self, **settings: object) -> None:
+        with (self.directory / "shop.py").open("a") as file:
+            file.write(f"app.conf.update({settings!r})\n")
+
+    def prepend(self, line: str) -> None:
+        shop = self.directory / "shop.py"
+        shop.write_text(f"{line}\n{shop.read_text()}")
 
     def start_worker(self, name: str, *options: str) -> "subprocess.Popen[bytes]":
         with (self.directory / f"{name}.log").open("wb") as log:
@@ -109,15 +129,42 @@ class Application:
             except subprocess.TimeoutExpired:
                 worker.kill()
                 worker.wait()
+        for log in self.directory.glob("*.log"):
+            print(f"--- {log.name}\n{log.read_text()[-4000:]}")
 
 
 @pytest.fixture
-def application(cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Application]:
-    application = Application(tmp_path, cluster)
+def application(cluster: Cluster, tmp_path: Path) -> Iterator[Application]:
+    application = Application(tmp_path, cluster.addresses)
     yield application
     application.close()
-    for log in tmp_path.glob("*.log"):
-        print(f"--- {log.name}\n{log.read_text()[-4000:]}")
+
+
+@pytest.fixture
+async def api() -> AsyncIterator[Api]:
+    async with serving_api() as serving:
+        yield serving
+
+
+@pytest.fixture
+async def local(api: Api, tmp_path: Path) -> AsyncIterator[Application]:
+    """The application on a member in this process, whose clock and queues a test can reach."""
+    application = Application(tmp_path, [api.address])
+    yield application
+    for worker in application.workers:
+        if worker.poll() is None:
+            os.killpg(worker.pid, signal.SIGKILL)
+    await asyncio.to_thread(application.close)
+
+
+def connect(api: Api) -> Any:
+    return sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD)
+
+
+def counts(api: Api, queue: str = "celery") -> tuple[int, int]:
+    stats = api.log.machine.queue(queue)
+    assert stats is not None
+    return stats.ready, stats.leased
 
 
 async def test_no_task_is_lost_when_a_worker_is_killed(application: Application) -> None:
@@ -168,3 +215,143 @@ async def test_a_worker_is_controlled_and_ends_without_giving_its_task_to_anothe
     assert application.workers[1].wait(END_S) == 0
     application.run("for n in range(5): work.delay(n)")
     assert application.run("print(app.control.purge())") == "5\n"
+
+
+async def test_a_new_worker_learns_what_is_revoked_and_shows_no_password(local: Application, api: Api) -> None:
+    url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address},{api.address}"
+    local.configure(broker_url=f"{url};{url}")
+    local.start_worker("old", "-P", "solo", "--without-mingle")
+    await local.is_ready("old")
+    await asyncio.to_thread(local.run, "app.control.revoke('cancelled', reply=True, limit=1, timeout=60)")
+    # Mingle waits a second for replies, which a busy machine may exceed.
+    for name in (f"new{number}" for number in range(10)):
+        new = local.start_worker(name, "-P", "solo", "-Q", "orders")
+        await local.is_ready(name)
+        if "sync with 1 nodes" in local.log(name):
+            break
+        new.kill()
+    shown = await asyncio.to_thread(
+        local.run,
+        "work.apply_async(['cancelled'], task_id='cancelled', queue='orders')\n"
+        "work.apply_async(['other'], queue='orders')\n"
+        f"asked = app.control.inspect(['celery@{name}'], timeout=60)\n"
+        "print(asked.stats(), asked.conf(), asked.report())",
+    )
+    await local.did({"work other"})
+    assert local.effects() == ["work other"]
+    assert "'alternates': ['sybline://" in shown
+    assert "horse" in ADMIN_PASSWORD
+    assert "horse" not in shown + local.log(name)
+    assert api.log.machine.queues_of("celeryev/worker.#"), "Gossip runs"
+
+
+def envelope(body: object, **headers: object) -> bytes:
+    fields = {"body": json.dumps(body), "content-type": "application/json", "content-encoding": "utf-8"}
+    return json.dumps({**fields, "headers": headers, "properties": {}}).encode()
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+async def test_malformed_messages_become_dead_letters(local: Application, api: Api, pool: str) -> None:
+    task, body = {"task": "shop.work", "id": "1"}, [["malformed"], {}, None]
+    malformed = [
+        b"text",
+        b'{"type": "Feature", "properties": {"name": "depot"}}',
+        envelope(body, task="shop.work"),
+        envelope(body, task="unknown"),
+        envelope({"task": "shop.work"}),
+        *(envelope(wrong, **task) for wrong in (5, None, [], [[], {}, 5], {"args": [], "kwargs": 5}, {"a": 1})),
+        *(
+            envelope(body, **task | {field: wrong})
+            for field, wrong in (
+                *(("task", []), ("id", []), ("eta", 5), ("expires", "soon"), ("compression", "gzip")),
+                *(("timelimit", 5), ("timelimit", ["a", "b"]), ("stamped_headers", 5), ("stamps", 5)),
+            )
+        ),
+    ]
+    async with connect(api) as broker:
+        await broker.create_queue("celery", dead_letters=True)
+        worker = local.start_worker("one", "-P", pool, "-c", "1", "--without-mingle")
+        await local.is_ready("one")
+        for key in ("celery.pidbox/", "celeryev/worker.#", "celery"):
+            await broker.publish_many(key, malformed)
+        await broker.publish("celery", envelope([["valid"], {}, None], **task))
+    await local.did({"work valid"})
+    await wait_for(lambda: counts(api, "celery-dlq") == (len(malformed), 0), what="all are dead letters")
+    assert await asyncio.to_thread(local.run, "print(len(app.control.ping(timeout=60, limit=1)))") == "1\n"
+    assert (worker.poll(), local.effects()) == (None, ["work valid"])
+    assert "Rejecting a malformed message" in local.log("one")
+
+
+@pytest.mark.parametrize("pool", ["prefork", "solo", "gevent"])
+async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Application, api: Api, pool: str) -> None:
+    """The ack of one task fails, because another consumer got it meanwhile. The next one kills the worker at once."""
+    local.configure(task_acks_late=False, worker_prefetch_multiplier=1)
+    worker = local.start_worker("one", "-P", pool, "-c", "1", "--without-mingle", "--without-gossip")
+    await asyncio.to_thread(local.run, "hold.delay(); work.delay('prefetched'); crash.delay()")
+    await wait_for(lambda: local.effects() and counts(api) == (1, 1), what="one runs, one is prefetched")
+    api.log.advance(60.0)  # the lease expires
+    async with connect(api) as broker, broker.consume("celery", prefetch=1) as other:
+        message = await anext(other)
+        assert b"shop.work" in message.body
+        other.set_prefetch(0)
+        await message.ack()
+    (local.directory / "released").touch()
+    await wait_for(lambda: worker.poll() is not None, what="the worker crashes")
+    assert counts(api) == (0, 0)
+    assert "work prefetched" not in local.effects()
+    assert "lost its lease" in local.log("one")
+
+
+async def test_results_are_polled_after_get_and_tasks_are_sent_after_a_fork_without_hooks(local: Application) -> None:
+    local.configure(result_backend="rpc://")
+    local.start_worker("one", "-P", "solo", "--without-mingle")
+    await local.is_ready("one")
+    local.prepend("import os; os.register_at_fork = lambda **hooks: None")  # uWSGI runs none
+    program = """
+work.delay("first").get(timeout=60)
+result = work.delay("second")
+while not result.ready():
+    time.sleep(0.01)
+child = os.fork()
+if not child:
+    work.apply_async(["child"], retry=False)
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+work.delay("parent").get(timeout=60)
+"""
+    await asyncio.to_thread(local.run, program)
+    assert local.effects() == ["work first", "work second", "work child", "work parent"]
+
+
+async def test_under_gevent_sending_a_task_leaves_no_event_loop_behind(local: Application, api: Api) -> None:
+    """Django rejects queries in a thread that runs an event loop."""
+    local.prepend("from gevent import monkey; monkey.patch_all()")
+    program = """
+import gevent
+from django.utils.asyncio import async_unsafe
+gevent.joinall([gevent.spawn(work.delay, number) for number in range(20)], raise_error=True)
+gevent.spawn(async_unsafe(print), "OK").get()
+"""
+    assert await asyncio.to_thread(local.run, program) == "OK\n"
+    assert counts(api) == (20, 0)
+
+
+async def test_celerys_retries_do_not_multiply_the_timeout(application: Application, cluster: Cluster) -> None:
+    timeout_s = 3
+    application.configure(broker_url=f"sybline://{ADMIN}@{cluster[1].address}", task_default_queue="frozen")
+    application.configure(broker_transport_options={"timeout": timeout_s})
+    program = f"""
+from kombu.exceptions import OperationalError
+work.apply_async([1], retry_policy={{"max_retries": None}})
+os.kill({cluster[1].process.pid}, signal.SIGSTOP)
+began_s = time.monotonic()
+try:
+    work.delay(2)
+except OperationalError:
+    print(time.monotonic() - began_s, flush=True)
+os._exit(0)
+"""
+    try:
+        assert timeout_s <= float(application.run(program)) < 3 * timeout_s  # Celery makes four attempts
+    finally:
+        cluster[1].resume()

@@ -1,26 +1,45 @@
 """The messages that wait for the thread of a kombu connection."""
 
+import socket
 from unittest.mock import Mock
 
-from sybline.celery.inbox import Inbox, Subscription
-from sybline.client.blocking import BlockingMessage
+import pytest
+
+from sybline.celery.inbox import Inbox
+from sybline.celery.leases import Lease, Subscription
 
 
-def test_a_message_that_came_while_its_consumer_was_cancelled_goes_back() -> None:
-    """Otherwise the worker would carry out a task that its queue delivers again."""
-    inbox, message = Inbox(), Mock(spec=BlockingMessage)
-    subscription = Subscription("tasks", messages=Mock(), deliver=Mock())
-    inbox._put(subscription, message)
-    subscription.is_cancelled = True
-    inbox.hand_on(0)
-    message.give_back.assert_called_once_with()
-    subscription.deliver.assert_not_called()
+def lease(*, is_lost: bool = False) -> Mock:
+    return Mock(spec=Lease, is_lost=is_lost)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_message_that_was_cancelled_or_lost_in_the_inbox_is_not_dispatched(is_lost: bool) -> None:
+    """Otherwise the worker would run a task that its queue delivers again."""
+    inbox, subscription, arrived, deliver = Inbox(), Subscription("tasks", Mock()), lease(is_lost=is_lost), Mock()
+    inbox._put(subscription, arrived, deliver)
+    subscription.is_cancelled = not is_lost
+    inbox.dispatch(0)
+    arrived.settle.assert_called_once()
+    deliver.assert_not_called()
+
+
+def test_an_event_loop_gets_a_turn_between_two_messages() -> None:
+    """A solo worker sends its late acks in that turn."""
+    inbox, loop, deliver = Inbox(), Mock(), Mock()
+    inbox.watch(loop)
+    for _ in range(2):
+        inbox._put(Subscription("tasks", Mock()), lease(), deliver)
+    readable, on_readable = loop.add_reader.call_args.args
+    for dispatched in (1, 2):
+        assert readable.recv(1, socket.MSG_PEEK)
+        on_readable()
+        assert deliver.call_count == dispatched
     inbox.close()
 
 
-def test_a_message_that_comes_while_the_connection_closes_is_no_error() -> None:
-    """The thread of the queue saw a watching event loop, and rings after the sockets were closed."""
+def test_a_message_that_comes_after_the_connection_closed_is_no_error() -> None:
     inbox = Inbox()
     inbox.watch(Mock())
     inbox.close()
-    inbox._ring()
+    inbox._put(Subscription("tasks", Mock()), lease(), Mock())

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import socket
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,14 +14,17 @@ from urllib.parse import quote
 import grpc
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
-from kombu.exceptions import InconsistencyError
+from kombu.exceptions import ChannelError, InconsistencyError
 
-from sybline.celery import transport
-from sybline.client.errors import Unavailable
+from sybline import limits
+from sybline.celery import channel as channel_module
+from sybline.celery import leases
+from sybline.client.errors import PublishError, UnavailableError
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, material
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_S, wait_for
 
 ADMIN_IN_URL = f"{ADMIN}:{quote(ADMIN_PASSWORD)}"
@@ -45,21 +49,36 @@ def receive(connection: Connection, queue: Queue, count: int = 1) -> list[Any]:
         bodies.append(body)
         message.ack()
 
-    with Consumer(connection, [queue], callbacks=[take], accept=["json", "application/octet-stream"]):
+    with Consumer(connection, [queue], callbacks=[take], accept=["json", "text/plain", "application/octet-stream"]):
         while len(bodies) < count:
             connection.drain_events(timeout=HANG_S)
     return bodies
 
 
-async def test_a_message_of_another_program_reaches_celery_as_bytes(api: Api) -> None:
+async def test_a_body_that_is_no_envelope_reaches_the_consumer_as_bytes(api: Api) -> None:
+    bodies = [
+        b"[1, 2]",
+        b"\xff",
+        b"[" * 100_000,
+        b'{"type": "Feature", "properties": {"name": "depot"}}',
+        b'{"__type__": "datetime", "__value__": 1}',
+        b'{"__type__": "decimal", "__value__": "x"}',
+        b'{"body": 1, "properties": {}}',
+        b'{"body": "x", "properties": []}',
+        b'{"body": "x", "properties": {"delivery_info": 1}}',
+        b'{"body": "x", "properties": {"body_encoding": "base64"}}',
+        b'{"body": "x", "properties": {"body_encoding": "rot13"}}',
+        b'{"body": "x", "properties": {}, "headers": [1]}',
+    ]
+
     def program(connection: Connection) -> list[Any]:
         queue = Queue("mixed")(connection.default_channel)
         queue.declare()
-        connection.connection.broker.publish("mixed", b"[1, 2]")
+        connection.connection.broker.publish_many("mixed", bodies)
         Producer(connection).publish({"a": 1}, routing_key="mixed")
-        return receive(connection, queue, 2)
+        return receive(connection, queue, len(bodies) + 1)
 
-    assert await use(api, program) == [b"[1, 2]", {"a": 1}]
+    assert await use(api, program) == [*bodies, {"a": 1}]
 
 
 async def test_processes_find_the_bindings_of_others(api: Api) -> None:
@@ -102,7 +121,7 @@ async def test_a_task_goes_into_its_queue_again_after_that_was_deleted(api: Api)
 async def test_a_queue_that_lost_its_consumer_blocks_no_command_for_others(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(transport, "TEMPORARY_QUEUE_SIZE", 3)
+    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 3)
     commands = Exchange("commands", "fanout", durable=False)
 
     def abandon(connection: Connection) -> None:
@@ -147,7 +166,7 @@ async def test_prefetch_bounds_what_a_consumer_has_and_may_grow(api: Api) -> Non
 
 
 async def test_a_task_that_is_due_tomorrow_waits_in_its_queue(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transport, "clock", api.clock)
+    monkeypatch.setattr(channel_module, "clock", api.clock)
     tomorrow = datetime.fromtimestamp(api.clock.now_s + DAY_S, UTC).isoformat()
 
     def program(connection: Connection) -> list[Any]:
@@ -185,12 +204,6 @@ async def test_a_member_that_is_not_there_is_named_at_once() -> None:
             await asyncio.to_thread(Connection(f"sybline://shop@{address}").transport.establish_connection)
 
 
-def test_a_password_that_is_not_written_as_in_a_url_is_refused_without_telling_it() -> None:
-    with pytest.raises(ValueError, match="broker_url must be like sybline://USER:PASSWORD@HOST") as error:
-        Connection("sybline://shop:pass#word@broker").transport.establish_connection()
-    assert "pass#" not in str(error.value)
-
-
 async def test_a_cancelled_consumer_keeps_only_what_is_in_work(api: Api) -> None:
     def program(connection: Connection) -> list[Any]:
         queue, held = Queue("shared"), []
@@ -217,7 +230,7 @@ async def test_a_closed_connection_keeps_no_task_although_its_temporary_queue_ca
     """Another connection has the same client, so the consumers would live on with their tasks."""
 
     def fail(_: str) -> None:
-        raise Unavailable("no member leads", "UNAVAILABLE")
+        raise UnavailableError("no member leads", "UNAVAILABLE")
 
     def program(connection: Connection) -> list[Any]:
         replies, tasks = Queue("replies", auto_delete=True, durable=False), Queue("tasks")
@@ -277,3 +290,173 @@ async def test_the_role_of_the_documents_is_enough_for_a_worker(api: Api) -> Non
         return bound.queue_declare(passive=True).message_count, bound.purge(), bound.get()
 
     assert await use(api, program, user="shop:shop") == (1, 1, None)
+
+
+async def test_a_topic_exchange_routes_by_prefix_also_if_the_publisher_has_not_declared_it(api: Api) -> None:
+    events = Exchange("events", "topic")
+
+    def bind(connection: Connection) -> None:
+        for queue in (Queue("all", events, "#"), Queue("workers", events, "worker.#")):
+            queue(connection.default_channel).declare()
+        with pytest.raises(ChannelError, match="whole routing keys"):
+            Queue("any", events, "*.online")(connection.default_channel).declare()
+
+    def publish(connection: Connection) -> list[list[Any]]:
+        keys = ("task.sent", "worker.online", "workers.x", "worker.elect.ack", "worker")
+        for key in keys:
+            Producer(connection).publish(key, exchange="events", routing_key=key)
+        return [receive(connection, Queue(name, no_declare=True), n) for name, n in (("all", 5), ("workers", 3))]
+
+    await use(api, bind)
+    everything, workers = await use(api, publish)
+    assert len(set(everything)) == 5
+    assert workers == ["worker.online", "worker.elect.ack", "worker"]
+
+
+async def test_a_full_queue_of_results_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 1)
+
+    def program(connection: Connection) -> list[Any]:
+        results = Queue("results", durable=True, auto_delete=True)  # as rpc:// declares it
+        producer = Producer(connection)
+        for number in range(3):
+            producer.publish(number, routing_key="results", declare=[results], delivery_mode="transient")
+        with pytest.raises(PublishError, match="queue is full"):
+            producer.publish(3, routing_key="results", delivery_mode="transient")
+        return receive(connection, results, 3)
+
+    assert await use(api, program, transport_options={"queue_size": 3}) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("kind", ["fanout", "topic"])
+async def test_a_consumer_that_is_far_behind_keeps_its_queue(
+    api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, kind: str
+) -> None:
+    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 2)
+    exchange = Exchange("all", kind, durable=False, delivery_mode="transient")
+
+    def program(connection: Connection) -> list[Any]:
+        queue, held = Queue("slow", exchange, "#", auto_delete=True, durable=False), []
+        producer = Producer(connection, exchange, routing_key="key")
+        with Consumer(connection, [queue], callbacks=[lambda body, _: held.append(body)]):
+            producer.publish(0)
+            producer.publish(1)
+            connection.drain_events(timeout=HANG_S)
+            if kind == "fanout":
+                with pytest.raises(PublishError, match="queue is full"):
+                    producer.publish(2)
+            else:
+                producer.publish(2)
+                assert "Dropping the event" in caplog.text
+            connection.drain_events(timeout=HANG_S)
+            assert connection.connection.broker.queue_info("temporary/slow").leased == 2
+        return held
+
+    assert await use(api, program) == [0, 1]
+
+
+async def test_get_finds_what_an_idle_consumer_of_the_process_has_prefetched(api: Api) -> None:
+    """As `ready()` after `get()` with rpc://."""
+
+    def program(connection: Connection) -> Any:
+        results = Queue("results", auto_delete=True)
+        with Consumer(connection, [results], no_ack=True), connection.clone() as polling:
+            Producer(connection).publish("done", routing_key="results")
+            bound = results(polling.default_channel)
+            bound.declare()
+            ends_s = time.monotonic() + HANG_S
+            while (message := bound.get()) is None and time.monotonic() < ends_s:
+                time.sleep(0.01)
+            message.ack()
+            return message.payload
+
+    assert await use(api, program) == "done"
+
+
+async def test_get_uses_one_stream_for_a_backlog_and_none_for_an_empty_queue(api: Api) -> None:
+    def program(connection: Connection) -> list[Any]:
+        queue = Queue("results")(connection.default_channel)
+        queue.declare()
+        assert queue.get() is None
+        for number in range(20):
+            Producer(connection).publish(number, routing_key="results")
+        messages = [queue.get() for _ in range(19)]
+        for message in messages:
+            message.ack()
+        return [message.payload for message in messages]
+
+    assert await use(api, program) == list(range(19))
+    assert api.metrics.started["/sybline.v1.Streams/Consume"] == 1
+    stats = api.log.machine.queue("results")
+    assert stats is not None
+    assert (stats.ready, stats.leased) == (1, 0)
+
+
+def lease_of(message: Any) -> leases.Lease:
+    return message.channel.unacked[message.delivery_tag]
+
+
+def hold_one(connection: Connection, queue: str, prefetch: int) -> list[Any]:
+    """Publish a message and receive it. Return the list that further messages are added to."""
+    held: list[Any] = []
+    Consumer(connection, [Queue(queue)], on_message=held.append, prefetch_count=prefetch).consume()
+    Producer(connection).publish(1, routing_key=queue)
+    connection.drain_events(timeout=HANG_S)
+    return held
+
+
+async def test_a_message_that_is_redelivered_to_its_holder_is_not_dispatched_twice(api: Api) -> None:
+    loop = asyncio.get_running_loop()
+
+    def program(connection: Connection) -> list[Any]:
+        held = hold_one(connection, "tasks", prefetch=2)
+        loop.call_soon_threadsafe(api.log.advance, 60.0)  # the lease expires
+        ends_s = time.monotonic() + HANG_S
+        while not lease_of(held[0]).expired:
+            assert time.monotonic() < ends_s
+            time.sleep(0.01)
+        held[0].ack()
+        Producer(connection).publish(2, routing_key="tasks")
+        Producer(connection).publish(3, routing_key="tasks")
+        while len(held) < 3:  # no credit was lost
+            connection.drain_events(timeout=HANG_S)
+        return [message.payload for message in held]
+
+    assert await use(api, program) == [1, 2, 3]
+    stats = api.log.machine.queue("tasks")
+    assert stats is not None
+    assert stats.ready + stats.leased == 2
+
+
+async def test_a_late_ack_task_that_waited_long_gets_a_new_lease(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    worker_clock = ManualClock()
+    monkeypatch.setattr(leases, "clock", worker_clock)
+
+    def program(connection: Connection) -> None:
+        held = hold_one(connection, "tasks", prefetch=1)
+        assert lease_of(held[0]).check_before_start(may_requeue=True)
+        worker_clock.now_s += leases.WAIT_S_MAX + 1
+        assert lease_of(held[0]).check_before_start(may_requeue=False)
+        assert not lease_of(held[0]).check_before_start(may_requeue=True)
+        connection.drain_events(timeout=HANG_S)
+        assert lease_of(held[1]).check_before_start(may_requeue=True)
+
+    await use(api, program)
+
+
+async def test_a_task_may_be_as_large_as_the_cluster_allows() -> None:
+    def program(connection: Connection) -> list[Any]:
+        queue = Queue("files")
+        with pytest.raises(PublishError, match="exceeds"):
+            Producer(connection).publish("x" * 7 * limits.MIB, routing_key="files", declare=[queue])
+        Producer(connection).publish("x" * 5 * limits.MIB, routing_key="files")
+        return receive(connection, queue)
+
+    async with serving_api(body_bytes_max=8 * limits.MIB) as api:
+        assert len((await use(api, program))[0]) == 5 * limits.MIB
+
+
+@pytest.mark.parametrize("options", [{"timeout": 0}, {"patience_s": "3"}, {"queue_size": 1.5}, {"timeout": True}])
+async def test_an_invalid_transport_option_is_named(api: Api, options: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=f"{next(iter(options))} must be a positive"):
+        await use(api, Connection.connect, transport_options=options)

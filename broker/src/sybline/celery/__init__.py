@@ -1,4 +1,5 @@
 """Sybline as the broker of Celery: `broker_url = "sybline://…"`, with the extra `sybline[celery]`.
 
-`scheme.py` tells kombu, Celery's messaging library, of the transport in `transport.py`.
+`transport.py` is the entry point for kombu, Celery's messaging library. `worker.py` adapts Celery's worker where a
+transport cannot reach.
 """

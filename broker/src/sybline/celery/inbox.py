@@ -1,120 +1,139 @@
 """Messages that arrived for a connection of kombu.
 
-A thread waits at each queue. The thread that uses the connection hands the messages on.
+A thread receives from each queue. The thread that uses the connection dispatches the messages to their callbacks.
 """
 
+import os
 import socket
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from queue import Empty, SimpleQueue
 from typing import Any
 
-from sybline.client.blocking import BlockingConsumer, BlockingMessage
-from sybline.client.errors import BrokerError, LoginRefused
+from sybline.celery.leases import Lease, Subscription
+from sybline.client.blocking import BlockingMessage
+from sybline.client.errors import AccessError, BrokerError, ClosedError
 
-
-@dataclass(eq=False)
-class Subscription:
-    """A consumer of a channel."""
-
-    queue: str
-    messages: BlockingConsumer
-    deliver: Callable[[BlockingMessage], None]
-    unanswered: int = 0
-    is_cancelled: bool = False
+Deliver = Callable[[Lease], None]
 
 
 class Inbox:
-    """Messages and errors, in the order in which they came."""
+    """Messages and errors, in the order of their arrival. The prefetch of each subscription bounds them."""
 
     def __init__(self) -> None:
-        self._arrived: SimpleQueue[tuple[Subscription, BlockingMessage | BrokerError]] = SimpleQueue()
+        self._process = os.getpid()
+        self._arrived: deque[tuple[Subscription, Lease | BrokerError, Deliver]] = deque()
+        self._changed = threading.Condition()  # also guards the sockets: `close` may come while a thread writes
         self._loop: Any = None  # the event loop of a Celery worker, if it watches this
-        self._ringing = threading.Lock()  # held to use the sockets: `close` may come while a thread rings
-        self._bell, self._rope = socket.socketpair()
-        self._bell.setblocking(False)
-        self._rope.setblocking(False)
+        self._wakeup: tuple[socket.socket, ...] = ()  # the loop reads the first, threads write to the second
 
-    def receive(self, subscription: Subscription) -> None:
-        """Begin to take the messages of a queue, until its consumer ends."""
+    @property
+    def is_inherited(self) -> bool:
+        """Return whether this belongs to the process that forked this one."""
+        return self._process != os.getpid()
+
+    def receive(self, subscription: Subscription, deliver: Deliver) -> None:
+        """Collect the messages of a subscription for `deliver`, until its consumer ends."""
         name = f"sybline {subscription.queue}"
-        threading.Thread(target=self._receive, args=(subscription,), name=name, daemon=True).start()
+        threading.Thread(target=self._receive, args=(subscription, deliver), name=name, daemon=True).start()
 
-    def _receive(self, subscription: Subscription) -> None:
+    def _receive(self, subscription: Subscription, deliver: Deliver) -> None:
         try:
-            for message in subscription.messages:
-                if subscription.is_cancelled:
-                    message.give_back()
-                else:
-                    self._put(subscription, message)
+            for message in subscription.consumer:
+                if lease := subscription.add(message):
+                    self._put(subscription, lease, deliver)
         except BrokerError as error:
+            subscription.has_failed = True
+            self._put(subscription, error, deliver)
+
+    def _put(self, subscription: Subscription, arrived: Lease | BrokerError, deliver: Deliver) -> None:
+        with self._changed:
             if not subscription.is_cancelled:
-                self._put(subscription, error)
+                self._arrived.append((subscription, arrived, deliver))
+                self._changed.notify()
+                self._wake_loop()
+                return
+        if isinstance(arrived, Lease):
+            arrived.settle(BlockingMessage.nack)
 
-    def _put(self, subscription: Subscription, arrived: BlockingMessage | BrokerError) -> None:
-        self._arrived.put((subscription, arrived))
-        self._ring()
-
-    def hand_on(self, timeout_s: float | None) -> None:
-        """Hand one message to its consumer.
+    def dispatch(self, timeout_s: float | None) -> None:
+        """Deliver one message to its callback.
 
         Raises:
-            TimeoutError: none came.
-            ConnectionError: a queue brings no more messages, for instance because it was deleted. Celery then connects
-                and declares its queues again.
-            LoginRefused: the user may not consume any more.
+            TimeoutError: none arrived.
+            ConnectionError: a consumer failed, for instance because its queue was deleted. Celery then reconnects and
+                declares its queues again.
+            AccessError: the user may not consume any more.
+            ClosedError: the consumers belong to the parent process.
         """
-        try:
-            subscription, arrived = self._arrived.get(timeout=timeout_s)
-        except Empty:
-            raise TimeoutError from None
-        if subscription.is_cancelled:  # since its thread checked that
-            if isinstance(arrived, BlockingMessage):
-                arrived.give_back()
-        elif isinstance(arrived, BlockingMessage):
-            subscription.deliver(arrived)
-        elif isinstance(arrived, LoginRefused):
-            raise arrived
-        else:
+        if self.is_inherited:
+            raise ClosedError("this connection consumes for the process that forked this one: connect again here")
+        with self._changed:
+            if not self._changed.wait_for(lambda: self._arrived, timeout_s):
+                raise TimeoutError
+            subscription, arrived, deliver = self._arrived.popleft()
+            if self._arrived:
+                self._wake_loop()
+        if isinstance(arrived, Lease):
+            if subscription.is_cancelled or arrived.is_lost:
+                arrived.settle(BlockingMessage.nack)
+            else:
+                deliver(arrived)
+        elif not subscription.is_cancelled:
+            if isinstance(arrived, AccessError):
+                raise arrived
             raise ConnectionError(f"queue {subscription.queue!r}: {arrived}") from arrived
 
-    def give_back(self, cancelled: Subscription) -> None:
-        """Return the messages that arrived for a consumer and were not handed to it."""
-        for _ in range(self._arrived.qsize()):
-            with suppress(Empty):
-                subscription, arrived = self._arrived.get_nowait()
-                if subscription is not cancelled:
-                    self._put(subscription, arrived)
-                elif isinstance(arrived, BlockingMessage):
-                    arrived.give_back()
+    def take(self, queue: str) -> Lease | None:
+        """Remove and return the oldest message of a queue; None: there is none."""
+        with self._changed:
+            for place, (subscription, arrived, _) in enumerate(self._arrived):
+                if subscription.queue == queue and isinstance(arrived, Lease) and not arrived.is_lost:
+                    del self._arrived[place]
+                    return arrived
+        return None
+
+    def cancel(self, cancelled: Subscription) -> None:
+        """Cancel a subscription, and requeue its messages that were not dispatched."""
+        with self._changed:
+            cancelled.is_cancelled = True  # so that no further one is added
+            undelivered = [each for owner, each, _ in self._arrived if owner is cancelled and isinstance(each, Lease)]
+            self._arrived = deque(entry for entry in self._arrived if entry[0] is not cancelled)
+        cancelled.cancel(undelivered)
 
     # --- in an event loop ---
     def watch(self, loop: Any) -> None:
-        """Let the event loop of a Celery worker hand on the messages."""
-        self._loop = loop
-        loop.add_reader(self._bell, self._hand_on_all)
-        self._ring()
+        """Let the event loop of a Celery worker dispatch the messages."""
+        with self._changed:
+            if not self._wakeup:
+                self._wakeup = socket.socketpair()
+                for end in self._wakeup:
+                    end.setblocking(False)
+            self._loop = loop
+            loop.add_reader(self._wakeup[0], self._on_wakeup)
+            self._wake_loop()
 
-    def _ring(self) -> None:
-        """Wake the event loop, if one watches this."""
-        with self._ringing, suppress(BlockingIOError):  # it rings already
-            if self._loop is not None:
-                self._rope.send(b"\0")
+    def _wake_loop(self) -> None:
+        if self._loop is not None:
+            with suppress(BlockingIOError):  # the socket is full, so the loop wakes up anyway
+                self._wakeup[1].send(b"\0")
 
-    def _hand_on_all(self) -> None:
+    def _on_wakeup(self) -> None:
+        """Dispatch only one message: a solo worker runs the task right here, and acks it in the loop's next turn."""
         with suppress(BlockingIOError):
-            self._bell.recv(4096)
-        for _ in range(self._arrived.qsize()):  # messages that come meanwhile ring again
-            with suppress(TimeoutError):
-                self.hand_on(0)
+            self._wakeup[0].recv(4096)
+        if self._arrived:
+            with suppress(TimeoutError):  # another connection took it
+                self.dispatch(0)
 
     def close(self) -> None:
-        """Hand on nothing more."""
-        with self._ringing:
+        """Stop waking the event loop."""
+        if self.is_inherited:  # the event loop is the parent's too
+            return
+        with self._changed:
             loop, self._loop = self._loop, None
             if loop is not None:
-                loop.remove_reader(self._bell)
-            self._bell.close()
-            self._rope.close()
+                loop.remove_reader(self._wakeup[0])
+            for end in self._wakeup:
+                end.close()

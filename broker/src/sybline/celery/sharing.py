@@ -1,75 +1,139 @@
 """One client for all of a process's connections to a cluster.
 
-kombu opens connections for each thread that sends a task. A login costs members a password hash, and what threads send
-through one client at the same time travels together.
+kombu opens connections for each thread that sends a task. A login costs members a password hash, and one client batches
+what its threads publish. In a forked process, the client reconnects by itself.
 """
 
-import os
+import socket
 import threading
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
+from time import monotonic
+from typing import Final
 
+from sybline.addresses import host_and_port
+from sybline.celery.inbox import Inbox
+from sybline.client import forks
 from sybline.client.access import Access
 from sybline.client.blocking import BlockingBroker
 from sybline.client.broker import Broker
-from sybline.client.errors import BrokerError
+from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.http2 import Http2Channel
 
-try:
-    from sybline.client.http2 import Http2Channel
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(f"{error}: install sybline[celery]", name=error.name) from error
+# For so long after a call has timed out, further ones first send a short ping, and fail if that does. Celery's default
+# retries end within this time, so they do not multiply the timeout. A longer retry policy gets further full attempts.
+FAIL_FAST_S: Final = 5.0
+_PING_S_MAX: Final = 0.5
 
-_Way = tuple[Access, float]
+_Key = tuple[Access, float]
 
 
 @dataclass
 class _Shared:
     broker: BlockingBroker
-    connections: int = 0
+    inboxes: set[Inbox] = field(default_factory=set)  # one for each connection
 
 
-_lock = threading.Lock()
-_shared: dict[_Way, _Shared] = {}
+_lock = threading.Lock()  # never held during I/O
+_shared: dict[_Key, _Shared] = {}
+_timeouts: dict[_Key, float] = {}  # when the last call timed out
 
 
-def _forget() -> None:
-    """Connect anew in a process that was forked: another thread of the parent may have held the lock."""
+@forks.on_fork
+def _replace_lock() -> None:
+    """Another thread of the parent may have held the lock."""
     global _lock
     _lock = threading.Lock()
-    _shared.clear()
-
-
-os.register_at_fork(after_in_child=_forget)
 
 
 class SharedBroker:
     """The use of a client by one connection of kombu."""
 
-    def __init__(self, access: Access, patience_s: float) -> None:
+    def __init__(self, access: Access, *, timeout_s: float, connect_timeout_s: float | None) -> None:
         """Log in, unless another connection has done so.
 
+        Args:
+            access: The members and the credentials.
+            timeout_s: The timeout of each call.
+            connect_timeout_s: Seconds in which some member must accept a TCP connection.
+
         Raises:
-            LoginRefused: wrong user or password.
-            Unavailable: no member serves within the patience.
+            AuthenticationError: wrong user or password.
+            ConnectionError: no member accepts connections.
+            UnavailableError: the login timed out.
         """
-        self._way = access, patience_s
+        self._key = access, timeout_s
+        self._ping_s = min(_PING_S_MAX, timeout_s / 10)
+        forks.check()
+        self.inbox = Inbox()
         with _lock:
-            shared = _shared.get(self._way)
-            if shared is None:
-                broker = Broker(access, patience_s=patience_s, open_channel=Http2Channel).blocking().__enter__()
-                shared = _shared[self._way] = _Shared(broker)
-            shared.connections += 1
-        self.client = shared.broker
+            if self._key not in _shared:
+                _shared[self._key] = _Shared(Broker(access, timeout=timeout_s, open_channel=Http2Channel).blocking())
+            self._shared = _shared[self._key]
+            self._shared.inboxes.add(self.inbox)
+        self.client = self._shared.broker
+        with ExitStack() as undo:
+            undo.callback(self.close)
+            if self._is_failing() or not self.client.is_connected:
+                _check_reachable(access.addresses, connect_timeout_s)
+                with self.calling() as client:
+                    client.ping()
+            undo.pop_all()
+
+    @contextmanager
+    def calling(self) -> Iterator[BlockingBroker]:
+        """Provide the client for calls that wait for the cluster.
+
+        Raises:
+            UnavailableError: a call timed out.
+        """
+        if self._is_failing():
+            self.client.ping(timeout=self._ping_s)
+            _timeouts.pop(self._key, None)
+        try:
+            yield self.client
+        except UnavailableError:
+            _timeouts[self._key] = monotonic()
+            raise
+
+    def _is_failing(self) -> bool:
+        return monotonic() - _timeouts.get(self._key, -FAIL_FAST_S) < FAIL_FAST_S
+
+    def inboxes(self) -> list[Inbox]:
+        """Return the inboxes of this process's connections to the cluster."""
+        forks.check()
+        with _lock:
+            return [inbox for inbox in self._shared.inboxes if not inbox.is_inherited]
 
     def close(self) -> None:
-        """Log out after the last connection."""
+        """Close the inbox, and log out after the last connection."""
+        self.inbox.close()
+        forks.check()
         with _lock:
-            shared = _shared.get(self._way)
-            if shared is None or shared.broker is not self.client:  # of the process that forked this one
+            if self.inbox not in self._shared.inboxes:
                 return
-            shared.connections -= 1
-            if shared.connections:
+            self._shared.inboxes.remove(self.inbox)
+            if self._shared.inboxes:
                 return
-            del _shared[self._way]
-        with suppress(BrokerError):
+            del _shared[self._key]
+        if self._is_failing():  # the logout would time out too, while the caller waits for its error
+            threading.Thread(target=self._log_out, name="sybline logout", daemon=True).start()
+        else:
+            self._log_out()
+
+    def _log_out(self) -> None:
+        with suppress(BrokerError):  # each publish has reported its own error, and the session expires by itself
             self.client.close()
+
+
+def _check_reachable(addresses: Sequence[str], timeout_s: float | None) -> None:
+    """Raise ConnectionError if no member accepts connections, so that kombu fails over. The client would retry."""
+    failed: OSError | None = None
+    for address in addresses:
+        try:
+            socket.create_connection(host_and_port(address), timeout_s and timeout_s / len(addresses)).close()
+            return
+        except OSError as error:
+            failed = error
+    raise ConnectionError(f"no member can be reached: {failed}") from failed

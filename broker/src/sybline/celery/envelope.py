@@ -1,0 +1,39 @@
+"""Reads kombu's JSON envelope from the body of a message. Any program may have published that body."""
+
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final
+
+from kombu.exceptions import ContentDisallowed, SerializationError
+from kombu.utils.json import loads
+
+# What kombu and Celery raise for a message of an unexpected shape.
+MALFORMED: Final = (
+    *(ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError),
+    *(ContentDisallowed, SerializationError),
+)
+
+
+def read_message(channel: Any, body: bytes, *, tag: str, redelivered: bool) -> Any:
+    """Return a message of kombu. A body that is no valid envelope becomes a message with these bytes."""
+
+    def build(envelope: dict[str, Any]) -> Any:
+        properties = envelope["properties"]
+        properties["delivery_tag"] = tag
+        properties["delivery_info"] = {**properties.get("delivery_info", {}), "redelivered": redelivered}
+        return channel.Message(envelope, channel=channel)
+
+    with suppress(*MALFORMED):
+        envelope = loads(body.decode())
+        if isinstance(envelope["body"], str | bytes):
+            return build(envelope)
+    raw = {"body": body, "content-type": "application/octet-stream", "content-encoding": "binary", "properties": {}}
+    return build(raw)
+
+
+def seconds_until_due(message: Any, now_s: float) -> float:
+    """Return how long a task has to wait for its eta; 0: it has none with a time zone."""
+    with suppress(*MALFORMED):
+        eta = datetime.fromisoformat(message.headers["eta"])
+        return 0.0 if eta.tzinfo is None else eta.timestamp() - now_s
+    return 0.0

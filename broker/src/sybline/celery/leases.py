@@ -1,0 +1,147 @@
+"""The messages that a consumer of kombu holds, from their arrival to their ack, and whether their tasks may start."""
+
+import logging
+import threading
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from sybline import limits
+from sybline.client.blocking import BlockingConsumer, BlockingMessage
+from sybline.client.consumer import PREFETCH_MAX
+from sybline.client.errors import AckError, BrokerError, ClosedError
+from sybline.clock import Clock, SystemClock
+
+# A lease lasts an hour from the delivery. A late-ack task that waited longer than this is requeued for a new lease.
+WAIT_S_MAX: Final = 900.0
+_UNCONFIRMED_MAX: Final = 1_000
+clock: Clock = SystemClock()
+log = logging.getLogger(__name__)
+
+
+class Lease:
+    """A message that is not settled yet. If its queue redelivers it meanwhile, this stands for the new delivery."""
+
+    def __init__(self, subscription: "Subscription", message: BlockingMessage) -> None:
+        self.subscription = subscription
+        self.message = message
+        self.since_s = clock.monotonic_s()
+        self.expired: list[BlockingMessage] = []  # earlier deliveries
+
+    @property
+    def is_lost(self) -> bool:
+        """Return whether the queue delivers the message again, whatever the program does."""
+        return self.message.is_lost or self.subscription.is_closed
+
+    def settle(self, how: Callable[..., None]) -> None:
+        """Call `how`, which is ack, nack or reject of `BlockingMessage`, unless the message is settled."""
+        if self.subscription.begin_settling(self):
+            with suppress(AckError, ClosedError):  # the client logs that, and the message is delivered again
+                self._send(how, wait=False)
+
+    def _send(self, how: Callable[..., None], *, wait: bool) -> None:
+        try:
+            # Earlier deliveries hold credit until they are settled too, but one request must not name an id twice.
+            how(self.message, wait=wait or bool(self.expired))
+        finally:
+            for message in self.expired:
+                with suppress(ClosedError):
+                    how(message)
+            self.subscription.finish_settling()
+
+    def ack_before_start(self) -> bool:
+        """Store the early ack of a task, and return whether it may start. If not, its queue delivers it again."""
+        if not self.subscription.begin_settling(self):
+            return False
+        try:
+            self._send(BlockingMessage.ack, wait=True)
+        except BrokerError as error:
+            if isinstance(error, AckError | ClosedError) and not error.outcome_unknown:
+                return False
+            # If the ack is stored after all, skipping the task would lose it.
+            log.warning("Starting a task whose ack is unconfirmed, so another worker may run it too: %s", error)
+            self.subscription.unconfirmed.append(self.message.id)
+        return True
+
+    def check_before_start(self, *, may_requeue: bool) -> bool:
+        """Return whether enough of a late-ack task's lease is left to start it. If not, its queue delivers it again."""
+        wait_s_max = limits.LEASE_S_MAX if self.subscription.has_attempt_limit else WAIT_S_MAX
+        if self.is_lost or (may_requeue and clock.monotonic_s() - self.since_s > wait_s_max):
+            self.settle(BlockingMessage.nack)
+            return False
+        return True
+
+
+class Subscription:
+    """A consumer of one queue. Once cancelled, it stays open until its leases are settled."""
+
+    def __init__(self, queue: str, consumer: BlockingConsumer, *, has_attempt_limit: bool = False) -> None:
+        self.queue = queue
+        self.consumer = consumer
+        self.has_attempt_limit = has_attempt_limit  # the queue dead-letters messages that are requeued too often
+        self.unconfirmed: deque[int] = deque(maxlen=_UNCONFIRMED_MAX)  # tasks that started without a confirmed ack
+        self.is_cancelled = self.has_failed = self.is_closed = False
+        self._leases: dict[int, Lease] = {}
+        self._sending = 0  # leases that are removed, and whose ack has not reached the client yet
+        self._lock = threading.Lock()  # messages arrive in one thread, and Celery acks from several
+
+    def add(self, message: BlockingMessage) -> Lease | None:
+        """Return the lease of a message that arrived; None: the program has it already, and must not get it twice."""
+        if message.id in self.unconfirmed:
+            message.ack()
+            return None
+        with self._lock:
+            lease = self._leases.get(message.id)
+            if lease is None:
+                lease = self._leases[message.id] = Lease(self, message)
+                return lease
+            lease.expired.append(lease.message)
+            lease.message, lease.since_s = message, clock.monotonic_s()
+            return None
+
+    def begin_settling(self, lease: Lease) -> bool:
+        """Remove a lease that is about to be settled. Return False if that has happened."""
+        with self._lock:
+            if self._leases.get(lease.message.id) is not lease:
+                return False
+            del self._leases[lease.message.id]
+            self._sending += 1
+            return True
+
+    def cancel(self, undelivered: list[Lease]) -> None:
+        """Request no further messages, and requeue those that the program has not got."""
+        with self._lock:
+            self.is_cancelled = True
+            is_idle = len(self._leases) + self._sending <= len(undelivered)
+        if is_idle:
+            self.close()
+            return
+        self.consumer.set_prefetch(0)
+        for lease in undelivered:
+            lease.settle(BlockingMessage.nack)
+
+    def resume(self) -> bool:
+        """Undo `cancel` and request one more message. Return False if that is too late."""
+        with self._lock:
+            if self.is_closed or not 0 < len(self._leases) < PREFETCH_MAX:
+                return False
+            self.is_cancelled = False
+            self.consumer.set_prefetch(len(self._leases) + 1)
+            return True
+
+    def finish_settling(self) -> None:
+        """End what `begin_settling` began. A cancelled subscription closes after its last lease."""
+        with self._lock:
+            self._sending -= 1
+            is_last = self.is_cancelled and not (self._leases or self._sending)
+        if is_last:
+            self.close()
+
+    def close(self) -> None:
+        """End the stream. Members requeue its unsettled messages without counting a failed attempt."""
+        with self._lock:
+            was_closed, self.is_cancelled, self.is_closed = self.is_closed, True, True
+            self._leases.clear()
+        if not was_closed:
+            self.consumer.close()

@@ -1,0 +1,53 @@
+"""Converts between `sybline://` URLs and the fields of a kombu connection.
+
+The password must end up in the field `password`, the only one that Celery hides. With several members, the field
+`hostname` holds the list of their addresses.
+"""
+
+import os
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import quote
+
+from kombu.utils import url as kombu_url
+
+from sybline.addresses import CLIENT_PORT, host_and_port, join_address
+from sybline.client.url import parse_url
+
+
+def extend_kombus_parser() -> None:
+    """Let kombu parse URLs with several members: when it connects, fails over, and masks passwords."""
+    parse_other: Callable[[str], Any] = kombu_url._parse_url
+
+    def parse(text: str) -> Any:
+        if not text.lower().startswith("sybline://"):
+            return parse_other(text)
+        url = parse_url(text, name="broker_url")
+        host, port = host_and_port(url.addresses[0]) if len(url.addresses) == 1 else (",".join(url.addresses), None)
+        return kombu_url.urlparts("sybline", host, port, url.username or None, url.password or None, None, {})
+
+    kombu_url._parse_url = parse
+
+
+def addresses_of(connection: Any) -> tuple[str, ...]:
+    """Return the addresses of the members that a kombu connection names.
+
+    Raises:
+        ValueError: one is malformed.
+    """
+    hosts = connection.hostname or "localhost"
+    if "," not in hosts and not hosts.startswith("[") and hosts.count(":") != 1:  # a bare name or IPv6 address
+        hosts = join_address(hosts, connection.port or CLIENT_PORT)
+    return parse_url(f"sybline://{hosts}", name="broker_url").addresses
+
+
+def credentials_of(connection: Any) -> tuple[str, str]:
+    """Return the user and the password of a kombu connection."""
+    return connection.userid or "sybline", connection.password or os.environ.get("SYB_PASSWORD", "")
+
+
+def format_url(connection: Any, mask: str | None) -> str:
+    """Return the URL of a kombu connection, with `mask` in place of the password unless it is None."""
+    user, password = credentials_of(connection)
+    shown = quote(password, safe="") if mask is None else mask
+    return f"sybline://{quote(user, safe='')}:{shown}@{','.join(addresses_of(connection))}"

@@ -1,0 +1,200 @@
+"""Adapts a Celery worker whose broker is Sybline, where a transport cannot reach. Other workers stay as they are.
+
+- Celery starts Mingle and Gossip only for the transports that it knows. Without Mingle, a new worker does not learn
+  which tasks are revoked.
+- A malformed message raises in Celery's handlers and ends the worker. It would then end the next one.
+- Celery sends an early ack after the task has begun, and starts tasks whose message is no longer leased to it.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from celery import bootsteps, signals
+from kombu.exceptions import ContentDisallowed, DecodeError
+
+from sybline.celery.channel import SyblineChannel
+from sybline.celery.envelope import MALFORMED
+
+# Pools that call `accept_callback` and then the task, in one thread of the worker's process.
+_IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "thread", "gevent", "eventlet")}
+log = logging.getLogger(__name__)
+
+
+def adapt_workers() -> None:
+    """Adapt the workers that this process starts. A worker loads its transport before it sends `worker_init`."""
+    signals.worker_init.connect(_on_worker_init)
+
+
+def _on_worker_init(sender: Any, **_: Any) -> None:
+    from celery.worker.consumer import Gossip, Mingle  # slow to import, and only a worker needs them
+
+    with sender.app.connection_for_read() as connection:
+        if connection.transport.driver_type == "sybline":
+            Mingle.compatible_transports.add("sybline")
+            Gossip.compatible_transports.add("sybline")
+            sender.app.steps["consumer"].add(SyblineStep)
+
+
+class SyblineStep(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
+    """Installs the guards in a worker's consumer and pool."""
+
+    requires = ("celery.worker.consumer.gossip:Gossip",)
+
+    def __init__(self, consumer: Any, **options: Any) -> None:
+        super().__init__(consumer, **options)
+        create_task_handler = consumer.create_task_handler
+        consumer.create_task_handler = lambda: partial(_guard, partial(_handle_task, create_task_handler()))
+        consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
+        gossip = consumer.gossip
+        gossip.get_consumers = partial(_guard_consumers, gossip.get_consumers)
+        pool = consumer.pool
+        if _IN_PROCESS_POOLS & {kind.__module__ for kind in type(pool).__mro__}:
+            pool.on_apply = partial(_apply_if_leased, pool.on_apply)
+        else:
+            pool.on_start = partial(_start_prefork, pool, pool.on_start)
+
+
+# --- malformed messages ---
+def _guard(handle: Callable[[Any], object], message: Any) -> None:
+    try:
+        handle(message)
+    except MALFORMED as error:
+        _reject(message, error)
+
+
+def _reject(message: Any, error: BaseException) -> None:
+    origin = message.delivery_info.get("routing_key")
+    log.error("Rejecting a malformed message (routing key %.100r): %.300r", origin, error, exc_info=error)
+    message.channel.basic_reject(message.delivery_tag)
+
+
+def _guard_consumers(get_consumers: Callable[[Any], list[Any]], channel: Any) -> list[Any]:
+    consumers = get_consumers(channel)
+    for consumer in consumers:
+        consumer.on_message = partial(_guard, consumer.on_message)
+        consumer.on_decode_error = _reject
+    return consumers
+
+
+def _reject_undecodable(log_and_ack: Callable[[Any, Exception], None], message: Any, error: Exception) -> None:
+    """Reject the message, so that a dead-letter queue keeps it. Celery's ack has no effect then."""
+    message.channel.basic_reject(message.delivery_tag)
+    _guard(lambda _: log_and_ack(message, error), message)
+
+
+def _handle_task(handle: Callable[[Any], object], message: Any) -> None:
+    try:
+        payload = message.payload
+    except (ContentDisallowed, DecodeError):
+        pass  # Celery's handler reports these
+    else:
+        _check_task(message.headers, payload)
+    handle(message)
+
+
+def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
+    """Raise ValueError for the fields that Celery reads only when the task runs, where no guard is."""
+    fields = {**payload, **headers} if isinstance(payload, Mapping) else headers  # protocol 1 has them in the body
+    if "task" not in fields:
+        return  # Celery rejects it
+    is_protocol_1 = isinstance(payload, Mapping) and ("args" in payload or "task" not in headers)
+    match payload:
+        case [_, _, Mapping() | None]:
+            pass
+        case _ if not is_protocol_1:
+            raise ValueError("the body of a task must be [args, kwargs, embed]")
+    match fields.get("timelimit"):
+        case None | [None | int() | float(), None | int() | float()]:
+            pass
+        case _:
+            raise ValueError("timelimit must be two numbers")
+    stamped, stamps = fields.get("stamped_headers") or [], fields.get("stamps") or {}
+    if not (isinstance(stamps, Mapping) and all(isinstance(name, str) for name in stamped)):
+        raise ValueError("stamped_headers must be a list of names, and stamps a mapping")
+
+
+# --- the start of a task ---
+def _may_start(request: Any) -> bool:
+    """Store the early ack, or check the lease of a late-ack task. Return False if the queue delivers it again."""
+    from celery.worker import state
+
+    channel, tag = request.message.channel, request.message.delivery_tag
+    if not isinstance(channel, SyblineChannel):
+        return True
+    lease = channel.unacked.get(tag)
+    if lease is None:  # the channel was closed
+        may_start = False
+    elif request.task.acks_late:
+        # A rate-limited task would wait for its next turn just as long, and never run.
+        may_start = lease.check_before_start(may_requeue=not request.task.rate_limit)
+    else:
+        may_start = lease.ack_before_start()
+    if not may_start:
+        channel.unacked.pop(tag, None)
+        text = "Task %s[%s] lost its lease or waited too long in this worker, and is delivered again"
+        log.warning(text, request.name, request.id)
+        state.task_ready(request)
+    return may_start
+
+
+def _request_of(accept_callback: Any) -> Any:
+    """Return the request that a job of the pool belongs to; None: the job is no task."""
+    request = getattr(accept_callback, "__self__", None)
+    return request if hasattr(request, "message") else None
+
+
+def _apply_if_leased(apply: Callable[..., Any], target: Callable[..., Any], *args: Any, **options: Any) -> Any:
+    """Submit a task to a pool in this process. The pool's thread decides whether it starts."""
+    request = _request_of(options.get("accept_callback"))
+    if request is None:
+        return apply(target, *args, **options)
+    on_accepted, on_done = options["accept_callback"], options["callback"]
+    is_started = False
+
+    def accept(*values: Any) -> None:
+        nonlocal is_started
+        is_started = _may_start(request)
+        if is_started:
+            on_accepted(*values)
+
+    def run(*values: Any, **named: Any) -> Any:
+        return target(*values, **named) if is_started else None
+
+    def finish(result: Any) -> None:
+        if is_started:
+            on_done(result)
+
+    return apply(run, *args, **{**options, "accept_callback": accept, "callback": finish})
+
+
+def _start_prefork(pool: Any, start: Callable[[], None]) -> None:
+    start()
+    if hasattr(pool._pool, "outbound_buffer"):
+        pool._pool.outbound_buffer = _OutboundJobs(pool._pool)
+    else:
+        log.warning("This pool may start a task before its ack is stored, or after its lease has expired")
+
+
+class _OutboundJobs(deque[Any]):
+    """The jobs of a prefork pool that wait for a child process. The pool pops one just before it writes it to a child.
+
+    An ack at any earlier point would lose tasks, because a worker that shuts down discards this buffer.
+    """
+
+    def __init__(self, pool: Any) -> None:
+        super().__init__()
+        self._pool = pool
+
+    def popleft(self) -> Any:
+        while True:
+            job = super().popleft()
+            request = _request_of(job._accept_callback)
+            # The pool puts a job back if its child dies first.
+            if request is None or job._accepted or hasattr(job, "passed_lease_check") or _may_start(request):
+                job.passed_lease_check = True
+                return job
+            job.discard()
+            self._pool._putlock.release()

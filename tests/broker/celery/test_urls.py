@@ -1,0 +1,62 @@
+"""How kombu reads `sybline://` URLs, and that the password ends up nowhere but in its own field."""
+
+import pickle
+import subprocess
+import sys
+import traceback
+
+import pytest
+from kombu import Connection
+from kombu.utils.url import maybe_sanitize_url
+
+from sybline.celery.urls import addresses_of, credentials_of
+from tests.support.waiting import HANG_S
+
+LOGIN = "sybline://shop:hunter2%2F@"
+
+
+@pytest.mark.parametrize(
+    ("hosts", "hostname", "port", "addresses"),
+    [
+        ("a", "a", 2221, ("a:2221",)),
+        ("a:1", "a", 1, ("a:1",)),
+        ("[::1]:1", "::1", 1, ("[::1]:1",)),
+        ("a:1,[::1],b", "a:1,[::1]:2221,b:2221", None, ("a:1", "[::1]:2221", "b:2221")),
+    ],
+)
+def test_the_password_is_only_in_its_field(hosts: str, hostname: str, port: int, addresses: tuple[str, ...]) -> None:
+    first = Connection(LOGIN + hosts)
+    assert (first.hostname, first.port) == (hostname, port)
+    failed_over = Connection(f"{LOGIN}other:9;{LOGIN}{hosts}")
+    failed_over.maybe_switch_next()
+    by_class = Connection(LOGIN + hosts, transport="sybline.celery.transport:Transport")
+    for connection in (first, first.clone(), pickle.loads(pickle.dumps(first)), failed_over, by_class):
+        assert (addresses_of(connection), credentials_of(connection)) == (addresses, ("shop", "hunter2/"))
+        assert connection.as_uri() == f"sybline://shop:**@{','.join(addresses)}"
+        assert connection.as_uri(include_password=True) == LOGIN + ",".join(addresses)
+        info = connection.info()
+        del info["password"]  # as `inspect stats` does
+        info["alternates"] = list(map(maybe_sanitize_url, info["alternates"]))
+        assert "hunter2" not in f"{info} {connection!r} {connection.host}"
+
+
+@pytest.mark.parametrize("password", ["hunter#2", "hunter/2", "hunter?2", "hunter;2"])
+def test_a_password_that_is_not_escaped_is_rejected_without_showing_it(password: str) -> None:
+    with pytest.raises(ValueError, match="broker_url must be like sybline://USER:PASSWORD@HOST") as error:
+        Connection(f"sybline://shop:{password}@broker")
+    assert "hunter" not in "".join(traceback.format_exception(error.value))
+
+
+def test_urls_of_other_brokers_are_parsed_as_before() -> None:
+    Connection(f"{LOGIN}a")
+    assert Connection("amqp://guest@rabbit:1/shop").virtual_host == "shop"
+
+
+def test_kombu_knows_the_scheme_by_itself_and_other_programs_import_nothing_for_it() -> None:
+    program = """
+import sys
+assert not {"kombu", "sybline"} & set(sys.modules)
+from kombu import Connection
+print(Connection("sybline://a").transport.driver_type)
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=HANG_S) == "sybline\n"
