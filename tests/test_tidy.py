@@ -146,6 +146,7 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
     # What a machine lacks is told in one place, where CI makes it a failure.
     support = ROOT / "tests/support"
     allowed = {Path(__file__), support / "needs.py", support / "test_needs.py"}
+    allowed.add(ROOT / "tests/celery_suites/known_failures.py")  # of other projects' tests
     found = [
         f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
         for path in own_modules()

@@ -303,7 +303,7 @@ async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Applicati
 
 
 async def test_results_are_polled_after_get_and_tasks_are_sent_after_a_fork_without_hooks(local: Application) -> None:
-    local.configure(result_backend="rpc://")
+    local.configure(result_backend="rpc://", task_queues={"celery": {"no_ack": True}})
     local.start_worker("one", "-P", "solo", "--without-mingle")
     await local.is_ready("one")
     local.prepend("import os; os.register_at_fork = lambda **hooks: None")  # uWSGI runs none

@@ -460,3 +460,28 @@ async def test_a_task_may_be_as_large_as_the_cluster_allows() -> None:
 async def test_an_invalid_transport_option_is_named(api: Api, options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=f"{next(iter(options))} must be a positive"):
         await use(api, Connection.connect, transport_options=options)
+
+
+async def test_an_ack_with_multiple_covers_the_earlier_messages(api: Api) -> None:
+    def program(connection: Connection) -> None:
+        queue = Queue("tasks")(connection.default_channel)
+        for number in range(3):
+            Producer(connection).publish(number, routing_key="tasks", declare=[queue])
+        [queue.get() for _ in range(3)][1].ack(multiple=True)
+
+    await use(api, program)
+    stats = api.log.machine.queue("tasks")
+    assert stats is not None
+    assert (stats.ready, stats.leased) == (1, 0)
+
+
+@pytest.mark.parametrize(("durable", "kept"), [(True, 1), (False, 0)])
+async def test_declaring_a_fanout_queue_again_drops_only_stale_commands(api: Api, durable: bool, kept: int) -> None:
+    def program(connection: Connection) -> int:
+        queue = Queue("all", Exchange("all", "fanout"), auto_delete=True, durable=durable)(connection.default_channel)
+        queue.declare()
+        Producer(connection).publish(1, exchange="all")
+        queue.declare()
+        return queue.queue_declare(passive=True).message_count
+
+    assert await use(api, program) == kept

@@ -66,7 +66,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         with self._shared.calling() as broker:
             if not passive:
                 if auto_delete:
-                    self.connection.temporary.add(queue)
+                    self.connection.temporary[queue] = durable
                 self._create_queue(broker, queue, is_transient=auto_delete and not durable)
                 return queue_declare_ok_t(queue, 0, 0)
             try:
@@ -94,7 +94,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         key = self._binding_key(exchange, routing_key)
         with self._shared.calling() as broker:
             broker.bind(self._name(queue), key)
-            if self._type_of(exchange) == "fanout" and queue in self.connection.temporary:
+            if self._type_of(exchange) == "fanout" and not self.connection.temporary.get(queue, True):
                 broker.purge(self._name(queue))  # commands for an earlier worker of the same name
 
     def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", **_: Any) -> None:
@@ -118,7 +118,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         with self._shared.calling() as broker:
             if not (if_unused or (if_empty and broker.queue_info(self._name(queue)).ready)):
                 broker.delete_queue(self._name(queue))
-                self.connection.temporary.discard(queue)
+                self.connection.temporary.pop(queue, None)
 
     def exchange_delete(self, exchange: str, **_: Any) -> None:
         """Forget the type of an exchange. Its bindings stay."""
@@ -249,7 +249,10 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     # --- acks ---
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
-        """Remove a message from its queue."""
+        """Remove a message from its queue. `multiple`: also all earlier ones of this channel."""
+        if multiple:
+            for tag in [tag for tag in list(self.unacked) if int(tag) < int(delivery_tag)]:
+                self._settle(tag, BlockingMessage.ack)
         self._settle(delivery_tag, BlockingMessage.ack)
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
@@ -276,8 +279,9 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
             for subscription in self._subscriptions:
                 with suppress(BrokerError):
                     subscription.close()
-            with suppress(BrokerError):
-                self.basic_recover()  # those that `basic_get` took from the consumers of other channels
+            for lease in list(self.unacked.values()):  # `basic_get` took some from the consumers of other channels
+                with suppress(BrokerError):
+                    lease.settle(BlockingMessage.nack)
         super().close()
 
 

@@ -43,7 +43,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
         self.can_parse_url = True  # kombu asks the instance whether to call `as_uri`
-        self.temporary: set[str] = set()  # queues that this connection declared to end with their consumer
+        self.temporary: dict[str, bool] = {}  # auto-delete queues that this connection declared; True: durable
         self.shared: SharedBroker
         self.timeout_s = TIMEOUT_S
         self.queue_size = QUEUE_SIZE
@@ -68,7 +68,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         tls = _load_tls(self.client.ssl) if self.client.ssl else None
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls)
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
-        self.temporary = set()
+        self.temporary = {}
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

@@ -122,12 +122,10 @@ def _may_start(request: Any) -> bool:
     from celery.worker import state
 
     channel, tag = request.message.channel, request.message.delivery_tag
-    if not isinstance(channel, SyblineChannel):
+    lease = channel.unacked.get(tag) if isinstance(channel, SyblineChannel) else None
+    if lease is None:  # acked already, as in a queue with `no_ack`
         return True
-    lease = channel.unacked.get(tag)
-    if lease is None:  # the channel was closed
-        may_start = False
-    elif request.task.acks_late:
+    if request.task.acks_late:
         # A rate-limited task would wait for its next turn just as long, and never run.
         may_start = lease.check_before_start(may_requeue=not request.task.rate_limit)
     else:
