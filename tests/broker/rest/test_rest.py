@@ -145,7 +145,7 @@ async def test_a_path_may_name_what_a_method_is_about(site: Site) -> None:
     assert (shown["name"], sorted(shown["routing_keys"])) == (name, [name, f"{name}/key"])
     assert (await site.ask("DELETE", f"/routing/{quoted}%2Fkey/{quoted}")).status == 200
     await site.ask("POST", "/broker/submit", {"routingKey": name, "data": "x"})
-    assert (await site.ask("POST", f"/queue/{quoted}/purge")).data == {"purged": "1"}
+    assert (await site.ask("POST", f"/queue/{quoted}/purge", {"all": True})).data == {"purged": "1"}
     assert (await site.ask("POST", f"/queue/{quoted}-dlq/redrive", {"count": "5"})).data == {"moved": "0"}
     assert (await site.ask("DELETE", f"/queue/{quoted}")).status == 200
     assert (await site.ask("GET", f"/info/queues/{quoted}")).status == 404
@@ -211,10 +211,10 @@ async def test_wrong_definitions_change_nothing(site: Site, sent: object, status
             "exceeds the limit of 5242880",
         ),
         ("/broker/submit", {"routingKey": "x", "data": 5}, 400, "data must be text"),
-        ("/login", {"username": 5, "password": "x"}, 400, "must be texts"),
-        ("/login", b'{"username": "\\ud800", "password": "x"}', 400, "must be in pairs"),
-        ("/Queues/CreateQueue", b'{"limits": "\\ud800"}', 400, "must be in pairs"),
-        ("/Queues/CreateQueue", b'{"name": "\xff"}', 400, "must be UTF-8"),
+        ("/login", {"username": 5, "password": "x"}, 400, "username has a value of the wrong type"),
+        ("/login", b'{"username": "\\ud800", "password": "x"}', 400, "must come in pairs"),
+        ("/Queues/CreateQueue", b'{"limits": "\\ud800"}', 400, "must come in pairs"),
+        ("/Queues/CreateQueue", b'{"name": "\xff"}', 400, "not UTF-8"),
         ("/queue/create", {"hasDLQueue": 1 << 100}, 400, "wrong type or size"),
         ("/Queues/GetQueu", {}, 404, "Not Found"),
     ],

@@ -7,7 +7,7 @@ from sybline.api.audit import note_password_hashes
 from sybline.api.call import Call
 from sybline.api.convert import read_session_id
 from sybline.api.error_texts import Word, build_text, no_session, refuse
-from sybline.api.gate import Gate
+from sybline.api.gate import Gate, require_token
 from sybline.api.paging import cut_page
 from sybline.api.parts import ApiParts
 from sybline.api.refusals import refusal, unknown_user_named
@@ -58,9 +58,9 @@ class AccountAdministration:
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
         """Let the token of the call last as long as a new one (S-12)."""
         if self._stored is not None and is_outside(call.caller.consumer):
-            until_ms = await self._stored.renew(_token_hash(call), self._token_ms())
+            until_ms = await self._stored.renew(require_token(call), self._token_ms())
             return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(until_ms)).SerializeToString()
-        reply = await self._gate.carry_out(call, RenewSession(call.caller, _token_hash(call), self._token_ms()))
+        reply = await self._gate.carry_out(call, RenewSession(call.caller, require_token(call), self._token_ms()))
         assert isinstance(reply, SessionOpened)
         return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(reply.expires_ms)).SerializeToString()
 
@@ -248,9 +248,3 @@ def _show_right(permission: Permission) -> pb.Right:
 
 def _session_key(session: ListedSession) -> str:
     return f"{session.user} {session.consumer.hex()}"
-
-
-def _token_hash(call: Call) -> bytes:
-    token = call.token()
-    assert token is not None, "the call has a session"
-    return token[0]

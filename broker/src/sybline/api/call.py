@@ -5,6 +5,7 @@ Owns the reading of metadata and of the client's deadline (wire contract §3, C-
 
 import base64
 import binascii
+from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
 import grpc
@@ -28,6 +29,14 @@ _NOBODY: Final = Caller("", b"")
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 # Hash, and the user name that was sent with the token; None: only the token.
 Token: TypeAlias = tuple[bytes, str | None]
+
+
+class HttpContext:
+    """What the context of a REST request has besides the methods of gRPC's context."""
+
+    def __init__(self, password: tuple[str, str] | None) -> None:
+        self.password = password  # the user name and the password, if they were sent instead of a token
+        self.on_undelivered: list[Callable[[], None]] = []  # called if the caller has left before the response
 
 
 class Call:

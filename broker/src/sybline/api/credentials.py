@@ -100,16 +100,20 @@ class Credentials:
 
         Like `judge`, but white space does not matter, because people do not see it in a Secret.
         """
-        for meant in self._meant_by(password):
+        for meant in self.meant_by(password):
             if await self.judge(call, username, meant, stored):
                 return meant
         return None
 
     def failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
         """Like `failed`, for `find_right`."""
-        return self.failed(call, username, stored, *self._meant_by(password))
+        return self.failed(call, username, stored, *self.meant_by(password))
 
-    def _meant_by(self, password: str) -> tuple[str, ...]:
+    def count_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
+        """Count a wrong password in the throttle. `failed_login` does not count the same one there again."""
+        self._throttle.failed(username, call.source(), *(_guess(each, stored) for each in self.meant_by(password)))
+
+    def meant_by(self, password: str) -> tuple[str, ...]:
         """Return the spellings to try: as sent, without white space around it, and as release 0.1.0 may have hashed it.
 
         The last spelling exists only for the password in the settings. So a wrong guess costs no further hash.

@@ -11,7 +11,7 @@ from functools import partial
 
 from sybline import limits
 from sybline.api.bodies import BodyReader
-from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call
+from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.api.gate import Gate
 from sybline.api.long_calls import LongCalls
 from sybline.api.parts import ApiParts
@@ -154,11 +154,14 @@ class Fetching:
             if isinstance(reply, Refused):
                 raise refusal(reply)
             assert isinstance(reply, CheckedOut)
-            return await self._answer(call, reply)
+            answer = await self._answer(call, reply)
         except (asyncio.CancelledError, SyblineError):
             if not is_repeated:  # otherwise the caller may be working on some of these messages
                 leasing.add_done_callback(partial(self._give_back, call.caller, queue))
             raise
+        if not is_repeated and isinstance(call.context, HttpContext):
+            call.context.on_undelivered.append(partial(self._give_back, call.caller, queue, leasing))
+        return answer
 
     async def _answer(self, call: Call, reply: CheckedOut) -> bytes:
         if sum(each.count * average_size(each.size_bytes) for each in reply.deliveries) > limits.LARGE_ANSWER_BYTES:

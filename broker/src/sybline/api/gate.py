@@ -7,13 +7,26 @@ The state machine decides every permission again when it applies the command (A-
 from collections.abc import Sequence
 
 from sybline.api.audit import note_change
-from sybline.api.call import Call
-from sybline.api.error_texts import no_session
+from sybline.api.call import Call, HttpContext
+from sybline.api.error_texts import no_session, refuse
 from sybline.api.parts import ApiParts
+from sybline.api.password_callers import PasswordCallers
 from sybline.api.refusals import refusal
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.replies import AnyReply, Refused
+
+
+def require_token(call: Call) -> bytes:
+    """Return the hash of the token of an authenticated call.
+
+    Raises:
+        CallError: the call has a password instead.
+    """
+    token = call.token()
+    if token is None:
+        raise refuse("FAILED_PRECONDITION", "this method needs a token, not a password", reason="TOKEN_REQUIRED")
+    return token[0]
 
 
 class Gate:
@@ -23,11 +36,12 @@ class Gate:
         self._log = parts.log
         self._machine = parts.machine
         self._stored = parts.stored_sessions
+        self._password_callers = PasswordCallers(parts)
         self._cluster_id = parts.cluster_id
         self._has_audit_log = parts.has_audit_log
 
     async def find_caller(self, call: Call) -> Caller:
-        """Return the caller that the token of a call belongs to.
+        """Return the caller that the token of a call belongs to, or by REST its password.
 
         An unknown token costs a barrier. Calls at the same time share one, so many of them cost the leader little.
 
@@ -37,6 +51,8 @@ class Gate:
         """
         token = call.token()
         if token is None:
+            if isinstance(call.context, HttpContext) and call.context.password is not None:
+                return await self._password_callers.find_caller(call, *call.context.password)
             raise no_session(self._cluster_id)
         caller = await self._look_up(*token)
         if caller is None:
@@ -53,9 +69,10 @@ class Gate:
         return caller
 
     async def token_until_ms(self, call: Call) -> int:
-        """Return the log time at which the token of a call ends."""
+        """Return the log time at which the token of a call ends; 0: the call has a password instead."""
         token = call.token()
-        assert token is not None, "the call has a session"
+        if token is None:
+            return 0
         until_ms = self._machine().token_until_ms(token[0])
         if not until_ms and self._stored is not None:
             until_ms = await self._stored.ends_ms(token[0])

@@ -3,7 +3,7 @@
 from sybline import limits
 from sybline.api.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
 from sybline.api.credentials import Credentials
-from sybline.api.gate import Gate
+from sybline.api.gate import Gate, require_token
 from sybline.api.handlers import OK_STATUS
 from sybline.api.parts import ApiParts
 from sybline.api.refusals import invalid_login, refusal
@@ -49,11 +49,11 @@ class SessionMethods:
 
     async def log_out(self, call: Call, _: mq_pb2.LogOutRequest) -> bytes:
         """End the session; its leases return uncounted (S-5)."""
-        token = call.token()
-        if self._stored is None or token is None or not is_outside(call.caller.consumer):
+        token_hash = require_token(call)
+        if self._stored is None or not is_outside(call.caller.consumer):
             await self._gate.carry_out(call, CloseSession(call.caller))
             return OK_STATUS
-        tokens, last_ms = await self._stored.tokens_of_session(token[0])
+        tokens, last_ms = await self._stored.tokens_of_session(token_hash)
         # A login at this moment may still add a token.
         tokens_ms = max(last_ms - self._log.now_ms(), self._token_ms()) if last_ms else 0
         await self._gate.carry_out(call, CloseSession(call.caller, tokens_ms=tokens_ms))

@@ -18,11 +18,10 @@ from sybline.api.error_texts import CallError, no_session, refuse
 from sybline.auth.session_store import SessionStore, StoredSession, StoreUnreachable
 from sybline.clock import Clock
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.accounts.outside import RANDOM_BYTES, outside_consumer
+from sybline.state_machine.accounts.outside import RANDOM_BYTES, SINCE_VERSION, outside_consumer
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 
-SINCE_VERSION: Final = 2  # of the state; before, sessions are in the log
 ASK_AGAIN_S: Final = 5.0
 # The clocks of clusters that share a realm may differ by so much. A session that began in another cluster counts as
 # that much older, so that no end of sessions misses it.

@@ -54,12 +54,13 @@ class RestAdmission:
         self._closed_because = closed_because
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        error = self._find_obstacle(Request(scope))
+        request = Request(scope)
+        error = self._find_obstacle(request)
         if error is None:
             with self._requests:
                 await self._app(scope, receive, send)
         else:
-            response = error_response(error)
+            response = error_response(request, error)
             response.headers["connection"] = "close"  # so that a retry can reach another member
             await response(scope, receive, send)
 

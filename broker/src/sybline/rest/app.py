@@ -17,7 +17,7 @@ from starlette.routing import BaseRoute, Mount, Route
 from sybline import limits
 from sybline.api.error_texts import CallError, refuse
 from sybline.http.server import has_certificate
-from sybline.rest.admission import RestAdmission, RequestsInFlight
+from sybline.rest.admission import RequestsInFlight, RestAdmission
 from sybline.rest.by_path import describe_path_routes, path_routes
 from sybline.rest.calls import (
     SERVICES,
@@ -25,7 +25,6 @@ from sybline.rest.calls import (
     ApiMethod,
     HttpCall,
     find_method,
-    read_session,
 )
 from sybline.rest.json_messages import read_message, show_message
 from sybline.rest.openapi import describe_api
@@ -128,6 +127,6 @@ async def _serve(answering: Answering, method: ApiMethod, request: Request, *, n
     def build(body: bytes) -> bytes:
         return read_message(body, method.request()).SerializeToString()
 
-    call = HttpCall(request, build, read_session(request) if needs_session else ())
+    call = HttpCall(request, build, needs_session=needs_session)
     shown = show_message(method.answer.FromString(await call.answer(answering, method.path)))
     return JSONResponse({**shown, **({"token": call.sent["syb-token"]} if call.sent else {})})

@@ -14,9 +14,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.rest.calls import Answering, HttpCall, find_method, read_session
+from sybline.rest.calls import Answering, HttpCall, find_method
 from sybline.rest.json_messages import read_message, show_message
-from sybline.rest.openapi import DEFAULT_ANSWER, describe_message
+from sybline.rest.openapi import DEFAULT_ANSWER, describe_body, describe_message
 from sybline.rest.operations import Operation, build_routes
 
 
@@ -26,12 +26,11 @@ class PathRoute(NamedTuple):
     method: str
     path: str
     call: str  # Service.Method
-    alone: bytes = b"{}"  # the JSON object if the client sends none
 
 
 PATH_ROUTES: Final = (
     PathRoute("GET", "/info/queues/{name}", "Queues.GetQueue"),
-    PathRoute("POST", "/queue/{name}/purge", "Queues.PurgeQueue", b'{"all": true}'),
+    PathRoute("POST", "/queue/{name}/purge", "Queues.PurgeQueue"),
     PathRoute("POST", "/queue/{name}/redrive", "Queues.RedriveMessages"),
     PathRoute("DELETE", "/queue/{name}", "Queues.DeleteQueue"),  # after those that begin so
     PathRoute("PUT", "/routing/{routing_key}/{name}", "Queues.BindQueue"),
@@ -43,6 +42,7 @@ PATH_ROUTES: Final = (
     PathRoute("POST", "/members", "Admin.AddMember"),
     PathRoute("DELETE", "/members", "Admin.RemoveMember"),
 )
+_NEED_A_SELECTION: Final = ("Queues.PurgeQueue", "Queues.RedriveMessages")
 _PARAMETER: Final = re.compile(r"{(\w+)}")
 
 
@@ -66,10 +66,10 @@ async def _serve(answering: Answering, route: PathRoute, raw_path: re.Pattern[st
     method = find_method(*route.call.split("."))
 
     def build(body: bytes) -> bytes:
-        return read_message(body or route.alone, method.request(), fields).SerializeToString()
+        return read_message(body, method.request(), fields).SerializeToString()
 
     asked = build(b"") if route.method == "GET" else build
-    answer = await HttpCall(request, asked, read_session(request)).answer(answering, method.path)
+    answer = await HttpCall(request, asked).answer(answering, method.path)
     return JSONResponse(show_message(method.answer.FromString(answer)))
 
 
@@ -105,4 +105,4 @@ def _describe_body(route: PathRoute, message: Any, in_path: list[str], schemas: 
         return {}
     needed = [name for name in whole.get("required", ()) if name not in in_path]
     schema = {**whole, "properties": fields, "required": needed}
-    return {"requestBody": {"content": {"application/json": {"schema": schema}}}}
+    return describe_body(schema, is_required=bool(needed) or route.call in _NEED_A_SELECTION)

@@ -4,25 +4,22 @@
 which it does after it has checked the token.
 """
 
-import base64
-import binascii
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
-from starlette.requests import Request
-from starlette.responses import Response
-from starlette.routing import Route
+from starlette.requests import ClientDisconnect, Request
 
 from sybline import limits
+from sybline.api.call import HttpContext
 from sybline.api.error_texts import BYTES_MAX, CallError, refuse
 from sybline.api.validation import too_large
+from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
 from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
 
-Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 Build = Callable[[bytes], bytes]  # the body of the request in, the encoded request of the method out
 STATUSES: Final = {
     "INVALID_ARGUMENT": 400,
@@ -33,6 +30,7 @@ STATUSES: Final = {
     "FAILED_PRECONDITION": 409,
     "ABORTED": 409,
     "RESOURCE_EXHAUSTED": 429,
+    "CANCELLED": 499,
     "UNAVAILABLE": 503,
     "DEADLINE_EXCEEDED": 504,
 }
@@ -40,6 +38,8 @@ _NOT_JSON: Final = "NOT_JSON"
 _STATUSES_OF_REASONS: Final = {"DISK_FULL": 507, _NOT_JSON: 415}
 _BEFORE_JSON: Final = b"\xef\xbb\xbf \t\r\n"  # a byte order mark, white space
 _TOO_LARGE_STATUS: Final = 413
+_ESCAPE_BYTES: Final = len(r"\u0000")  # the most that JSON needs for one byte of text
+_FETCH: Final = "/MQ.MQEndpoints/GetMessages"
 SERVICES: Final = {
     "Messages": mq_pb2.DESCRIPTOR.services_by_name["MQEndpoints"],
     "Queues": queues_pb2.DESCRIPTOR.services_by_name["Queues"],
@@ -69,38 +69,27 @@ class Answering(Protocol):
     async def __call__(self, path: str, context: Any) -> bytes | CallError: ...
 
 
-def build_routes(paths: Mapping[str, Mapping[str, Endpoint]]) -> Iterator[Route]:
-    """Yield one route for each path, so that a wrong method is told all methods that the path has.
-
-    A slash at the end does not matter.
-    """
-    for path, endpoints in paths.items():
-        yield Route(path, partial(_serve, endpoints), methods=list(endpoints))
-        if not path.endswith(":path}"):
-            yield Route(path + "/", partial(_serve, endpoints), methods=list(endpoints))
-
-
-async def _serve(endpoints: Mapping[str, Endpoint], request: Request) -> Response:
-    return await endpoints["GET" if request.method == "HEAD" else request.method](request)
-
-
-class Unauthorised(Exception):
-    """The request does not show in a known way which session it belongs to. The texts are the original's."""
-
-
-class HttpCall:
+class HttpCall(HttpContext):
     """A request with the methods of gRPC's context that the API uses."""
 
     request_bytes_max = limits.MESSAGE_BYTES_MAX  # as `read_body` takes it
 
-    def __init__(self, request: Request, asked: bytes | Build, metadata: tuple[tuple[str, str], ...] = ()) -> None:
-        """`asked`: the encoded request, or a function that makes it from the body. `metadata`: shows the session."""
+    def __init__(self, request: Request, asked: bytes | Build, *, needs_session: bool = True) -> None:
+        """`asked`: the encoded request, or a function that makes it from the body.
+
+        Raises:
+            Unauthorised: The method needs a session, and the request shows none.
+        """
+        shown = read_authorization(request) if needs_session else Authorization()
+        super().__init__(shown.password)
         self.sent: Mapping[str, str] = {}  # headers before the answer: the token of a login
         self.request = request
         self._asked = asked
+        self._needs_session = needs_session
         passed_on = ((key, request.headers[key]) for key in API_HEADERS if key in request.headers)
-        self._metadata = (*metadata, *passed_on)
+        self._metadata = (*shown.metadata, *passed_on)
         self._done: list[Callable[[Any], None]] = []
+        self._was_read = asyncio.Event()
 
     async def answer(self, answering: Answering, path: str) -> bytes:
         """Return the answer of the method.
@@ -109,13 +98,37 @@ class HttpCall:
             CallError: it was refused.
         """
         try:
-            answer = await answering(path, self)
+            answer = await (self._fetch(answering) if path == _FETCH else answering(path, self))
         finally:
             for done in self._done:
                 done(self)
         if isinstance(answer, CallError):
             raise answer
         return answer
+
+    async def _fetch(self, answering: Answering) -> bytes | CallError:
+        """Carry out a fetch, and cancel it when its caller hangs up (L-2). Other calls finish without their caller."""
+        try:
+            async with asyncio.timeout(None) as scope:
+                watching = asyncio.create_task(self._cancel_at_hang_up(scope))
+                try:
+                    answer = await answering(_FETCH, self)
+                finally:
+                    watching.cancel()
+        except TimeoutError:
+            answer = _hung_up()
+        # The caller may have left just now. Nothing waits between this check and the writing of the response.
+        if self.on_undelivered and await self.request.is_disconnected():
+            for requeue in self.on_undelivered:
+                requeue()
+            return _hung_up()
+        return answer
+
+    async def _cancel_at_hang_up(self, scope: asyncio.Timeout) -> None:
+        await self._was_read.wait()  # the body arrives through the same `receive`
+        while (await self.request.receive())["type"] != "http.disconnect":
+            pass
+        scope.reschedule(0)
 
     # --- what the API uses ---
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
@@ -135,11 +148,19 @@ class HttpCall:
         self.sent = dict(metadata)
 
     async def read(self) -> bytes:
-        if isinstance(self._asked, bytes):
-            return self._asked
-        body = await read_body(self.request, self.request_bytes_max)
-        _check_media_type(self.request.headers.get("content-type", ""), body)
-        return self._asked(body)
+        asked = self._asked
+        if not isinstance(asked, bytes):
+            bytes_max = self.request_bytes_max if self._needs_session else limits.STRANGERS_REQUEST_BYTES_MAX
+            body = await read_body(self.request, bytes_max)
+            _check_media_type(self.request.headers.get("content-type", ""), body)
+            asked = asked(body)
+        self._was_read.set()
+        return asked
+
+
+def _hung_up() -> CallError:
+    """Return the error of a request whose caller has left. Only the metrics see it."""
+    return refuse("CANCELLED", "the caller closed the connection", reason="CANCELLED")
 
 
 def _check_media_type(media_type: str, body: bytes) -> None:
@@ -154,16 +175,21 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
     """Return the body of a request.
 
     Raises:
-        CallError: it is larger than the largest request of gRPC, `request_bytes_max`, as base64.
+        CallError: It is larger than the largest request of gRPC, `request_bytes_max`, as base64. A JSON escape counts
+            as one byte. Or the caller has left.
     """
     json_bytes_max = request_bytes_max * 4 // 3 + 4
-    parts, size = [], 0
-    async for part in request.stream():
-        parts.append(part)
-        size += len(part)
-        if size > json_bytes_max:
-            raise too_large("request", "request exceeds the limit of {} bytes", json_bytes_max)
-    return b"".join(parts)
+    chunks, size, unescaped_size = [], 0, 0
+    try:
+        async for chunk in request.stream():
+            chunks.append(chunk)
+            size += len(chunk)
+            unescaped_size += len(chunk) - chunk.count(b"\\") - 4 * chunk.count(b"\\u")
+            if unescaped_size > json_bytes_max or size > _ESCAPE_BYTES * request_bytes_max:
+                raise too_large("request", "request exceeds the limit of {} bytes", json_bytes_max)
+    except ClientDisconnect as error:
+        raise _hung_up() from error
+    return b"".join(chunks)
 
 
 async def call_method(answering: Answering, request: Request, method: str, asked: Any) -> Any:
@@ -173,32 +199,8 @@ async def call_method(answering: Answering, request: Request, method: str, asked
         CallError: it was refused.
     """
     found = find_method(*method.split("."))
-    call = HttpCall(request, asked.SerializeToString(), read_session(request))
+    call = HttpCall(request, asked.SerializeToString())
     return found.answer.FromString(await call.answer(answering, found.path))
-
-
-def read_session(request: Request) -> tuple[tuple[str, str], ...]:
-    """Return the metadata for the session that a request shows: `Basic username:token`, or `Bearer token`.
-
-    Raises:
-        Unauthorised: it shows none.
-    """
-    shown = request.headers.get("authorization")
-    if shown is None:
-        raise Unauthorised("Unauthorized")
-    scheme, _, value = shown.partition(" ")
-    if scheme.lower() == "bearer" and value:
-        return (("authorization", f"Bearer {value.strip()}"),)
-    if scheme.lower() != "basic":
-        raise Unauthorised("Invalid Authorization header")
-    try:
-        pair = base64.b64decode(value.strip(), validate=True).decode()
-    except (binascii.Error, UnicodeDecodeError) as error:
-        raise Unauthorised("Invalid base64 encoding") from error
-    username, colon, token = pair.partition(":")
-    if not colon:
-        raise Unauthorised("Invalid credentials format")
-    return (("username", username), ("syb-token", token))
 
 
 def status_of(error: CallError) -> int:

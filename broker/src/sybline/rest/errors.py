@@ -6,15 +6,18 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from sybline.api.error_texts import CallError
-from sybline.rest.calls import Unauthorised, status_of
+from sybline.api.password_callers import WRONG_PASSWORD
+from sybline.rest.authorization import Unauthorised, challenge
+from sybline.rest.calls import status_of
 
-_CHALLENGE: Final = {"www-authenticate": "Basic"}
+_NO_SESSION: Final = {"message": "Unauthorized, no consumer token found"}  # the original's text
 
 
-def error_response(error: CallError) -> Response:
+def error_response(request: Request, error: CallError) -> Response:
     """Return the response for an error of the API."""
-    if error.reason == "UNAUTHENTICATED":  # programs of the original compare the text
-        return JSONResponse({"message": "Unauthorized, no consumer token found"}, status_code=401, headers=_CHALLENGE)
+    if error.reason in ("UNAUTHENTICATED", WRONG_PASSWORD):
+        detail = {"detail": error.text} if error.reason == WRONG_PASSWORD else {}
+        return JSONResponse({**_NO_SESSION, **detail}, status_code=401, headers=challenge(request))
     headers = {} if error.retry_after_s is None else {"retry-after": str(max(1, round(error.retry_after_s)))}
     return JSONResponse(
         {"message": error.text, "reason": error.reason, **({"field": error.field} if error.field else {})},
@@ -23,13 +26,13 @@ def error_response(error: CallError) -> Response:
     )
 
 
-async def _on_call_error(_: Request, error: Exception) -> Response:
+async def _on_call_error(request: Request, error: Exception) -> Response:
     assert isinstance(error, CallError)
-    return error_response(error)
+    return error_response(request, error)
 
 
-async def _on_unauthorised(_: Request, error: Exception) -> Response:
-    return JSONResponse({"message": str(error)}, status_code=401, headers=_CHALLENGE)
+async def _on_unauthorised(request: Request, error: Exception) -> Response:
+    return JSONResponse({"message": str(error)}, status_code=401, headers=challenge(request))
 
 
 ERROR_HANDLERS: Final = {CallError: _on_call_error, Unauthorised: _on_unauthorised}

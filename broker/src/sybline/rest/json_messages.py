@@ -1,63 +1,206 @@
-"""Requests and answers of the API as JSON, in protobuf's own mapping: 64-bit numbers are strings, bytes are base64."""
+"""Requests and responses of the API as JSON, in protobuf's own mapping: 64-bit numbers are strings, bytes are base64.
 
-import json
+protobuf's parser is lenient: it skips characters that are not base64, takes the last of two spellings of a field, and
+reads `[]` as an empty message. So a request is checked here before the parser gets it.
+"""
+
+import base64
 import re
 from collections.abc import Mapping
+from functools import cache
 from types import MappingProxyType
 from typing import Any, Final, TypeVar
 
+from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
-from sybline.api.error_texts import Word, escape
+from sybline.api.error_texts import CallError, Word, escape
 from sybline.api.validation import invalid
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import VALUES_MAX, parse_json
+from sybline.rest.selections import check_selection
+from sybline.v1 import mq_pb2
 
-_UNKNOWN: Final = re.compile(r'has no field named "(.*?)"')
-_WRONG: Final = re.compile(r"Failed to parse (\w+) field")
 M = TypeVar("M", bound=Message)
+# A batch of tiny messages has more values than any other request: three in 30 bytes.
+_BATCH_BYTES_PER_VALUE_MIN: Final = 8
+_BATCH_VALUES_MAX: Final = 1_000_000
+_EXACT_FLOAT_MAX: Final = 1 << 53
+_WORD_BOUNDARY: Final = re.compile("(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_BASE64_LINE_LENGTHS: Final = (64, 76)  # of openssl, and of base64(1) and MIME
+_EXPECTED: Final = {
+    FieldDescriptor.TYPE_STRING: "a string",
+    FieldDescriptor.TYPE_BOOL: "true or false",
+    FieldDescriptor.TYPE_INT32: "a whole number of 32 bits",
+    FieldDescriptor.TYPE_UINT32: f"a whole number from 0 to {(1 << 32) - 1}",
+    FieldDescriptor.TYPE_UINT64: f"a whole number from 0 to {(1 << 64) - 1}",
+    FieldDescriptor.TYPE_FIXED64: f"a whole number from 0 to {(1 << 64) - 1}",
+}
 
 
-def read_object(body: bytes) -> dict[str, Any]:
+def read_object(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     """Return the JSON object of a request. Without a body it is empty.
 
+    Args:
+        body: The request body.
+        is_batch: Whether it is a batch of messages, which may have more values than other requests.
+
     Raises:
-        CallError: it is none.
+        CallError: The body is not a JSON object, or is ambiguous.
     """
+    if not body or body.isspace():
+        return {}
+    batch_values = min(len(body) // _BATCH_BYTES_PER_VALUE_MIN, _BATCH_VALUES_MAX) if is_batch else 0
     try:
-        text = body.decode("utf-8-sig")
-        parsed = json.loads(text) if text.strip() else {}
-        if "\\ud" in text or "\\uD" in text:  # it may be half a character, which no message and no error text can hold
-            json.dumps(parsed, ensure_ascii=False).encode()
-    except UnicodeError as error:
-        raise invalid("request", "the body must be UTF-8 text, and \\ud800 to \\udfff must be in pairs") from error
-    except (ValueError, RecursionError) as error:
-        raise invalid("request", "the body must be JSON: {}", Word(escape(str(error)))) from error
+        parsed = parse_json(body, values_max=max(VALUES_MAX, batch_values))
+    except DocumentError as error:
+        raise invalid("request", "the body must be JSON: {}", Word(error)) from error
     if not isinstance(parsed, dict):
         raise invalid("request", "the body must be a JSON object")
     return parsed
 
 
-def read_message(body: bytes, message: M, known: Mapping[str, str] = MappingProxyType({})) -> M:
-    """Fill the message of a request from a JSON object. Fields that are `known` have these values.
+def read_message(body: bytes, message: M, in_path: Mapping[str, str] = MappingProxyType({})) -> M:
+    """Fill and return the message of a request.
+
+    Args:
+        body: The request body, a JSON object or nothing.
+        message: The empty message.
+        in_path: The fields that the path of the request gives.
 
     Raises:
-        CallError: a field is unknown, or its value does not fit.
+        CallError: A field is unknown or given twice, or its value does not fit.
     """
-    try:
-        return ParseDict({**read_object(body), **known}, message)
-    except ParseError as error:
-        unknown = _UNKNOWN.search(str(error))
-        if unknown is not None:
-            raise invalid(unknown[1], "there is no field {}", unknown[1]) from error
-        wrong = _WRONG.search(str(error))
-        raise invalid(
-            wrong[1] if wrong else "request", "a value is not what its field takes: {}", str(error)
-        ) from error
+    given = read_object(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
+    given = check_selection(message.DESCRIPTOR.full_name, given)
+    return ParseDict(add_path_fields(_check_message(message.DESCRIPTOR, given, ""), in_path), message)
 
 
 def show_message(message: Message) -> dict[str, Any]:
-    """Return an answer as JSON. Fields with their default are there, so that a reader sees what exists."""
+    """Return a response as JSON. Fields with their default are there, so that a reader sees what exists."""
     shown: dict[str, Any] = MessageToDict(
         message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
     )
     return shown
+
+
+# --- names of fields ---
+def name_fields(given: Mapping[str, Any], names: tuple[str, ...], prefix: str = "") -> dict[str, Any]:
+    """Return an object with each key replaced by the one of `names` that it spells, in camelCase or in snake_case.
+
+    `prefix` is the position of the object in the request, for errors.
+
+    Raises:
+        CallError: A key is unknown, or two keys spell the same name.
+    """
+    spellings, named = _list_spellings(names), {}
+    for key, value in given.items():
+        name = spellings.get(key)
+        if name is None:
+            accepted = Word(", ".join(names) or "none")
+            raise invalid(escape(prefix + key), "there is no field {}; the fields are: {}", prefix + key, accepted)
+        if name in named:
+            first = next(each for each in given if spellings[each] == name)
+            raise invalid(prefix + name, "{} and {} are the same field; give it once", prefix + first, prefix + key)
+        named[name] = value
+    return named
+
+
+def add_path_fields(given: Mapping[str, Any], in_path: Mapping[str, str]) -> dict[str, Any]:
+    """Return the fields of the body and those of the path.
+
+    Raises:
+        CallError: The two contradict each other.
+    """
+    for name, value in in_path.items():
+        if given.get(name) not in (None, "", value):
+            raise invalid(name, "{} is {} in the path, and something else in the body", Word(name), value)
+    return {**given, **in_path}
+
+
+@cache
+def _list_spellings(names: tuple[str, ...]) -> dict[str, str]:
+    spellings: dict[str, str] = {}
+    for name in names:
+        first, *others = name.split("_")
+        camel_case = first + "".join(word[:1].upper() + word[1:] for word in others)
+        spellings |= dict.fromkeys((name, camel_case, _WORD_BOUNDARY.sub("_", name).lower()), name)
+    return spellings
+
+
+# --- values ---
+def _check_message(descriptor: Any, given: Any, place: str) -> dict[str, Any]:
+    """Return a message's object in a form that protobuf's parser reads without guessing."""
+    if not isinstance(given, dict):
+        raise _wrong(place, "a JSON object")
+    prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
+    return {
+        name: _check_field(fields[name], value, prefix + name)
+        for name, value in name_fields(given, tuple(fields), prefix).items()
+        if value is not None
+    }
+
+
+def _check_field(field: Any, value: Any, place: str) -> Any:
+    if field.message_type is not None and field.message_type.GetOptions().map_entry:
+        if not isinstance(value, dict):
+            raise _wrong(place, "a JSON object")
+        entry = field.message_type.fields_by_name["value"]
+        return {key: _check_value(entry, each, f"{place}.{escape(key)}") for key, each in value.items()}
+    if field.is_repeated:
+        if not isinstance(value, list):
+            raise _wrong(place, "a list")
+        return [_check_value(field, each, f"{place}[{index}]") for index, each in enumerate(value)]
+    return _check_value(field, value, place)
+
+
+def _check_value(field: Any, value: Any, place: str) -> Any:
+    if field.message_type is not None:
+        return _check_message(field.message_type, value, place)
+    if field.type == FieldDescriptor.TYPE_BYTES:
+        return _check_base64(value, place)
+    if not _fits(field, value):
+        names = "" if field.enum_type is None else ", ".join(field.enum_type.values_by_name)
+        raise _wrong(place, f"one of {names}" if names else _EXPECTED[field.type])
+    return value
+
+
+def _fits(field: Any, value: Any) -> bool:
+    if field.type == FieldDescriptor.TYPE_STRING:
+        return isinstance(value, str)
+    if value is None or (isinstance(value, float) and abs(value) >= _EXACT_FLOAT_MAX):  # it has lost digits
+        return False
+    try:
+        ParseDict({field.name: [value] if field.is_repeated else value}, GetMessageClass(field.containing_type)())
+    except (ParseError, OverflowError):
+        return False
+    return True
+
+
+def _check_base64(value: Any, place: str) -> str:
+    """Return the text without line breaks if an encoder can have written it: standard or URL-safe, padded or not."""
+    if isinstance(value, str) and value.isascii():
+        text = _unwrap(value)
+        alphabet = b"-_" if "-" in text or "_" in text else None
+        try:
+            encoded = base64.b64encode(base64.b64decode(text + "==", alphabet), alphabet).decode()
+        except ValueError:
+            pass
+        else:
+            if text in (encoded, encoded.rstrip("=")):
+                return text
+    raise _wrong(place, "base64; to publish plain text, use /broker/submit" if place.endswith("data") else "base64")
+
+
+def _unwrap(text: str) -> str:
+    """Remove line breaks, but only where encoders put them."""
+    *full, last = re.split("\r?\n", text.removesuffix("\n").removesuffix("\r"))
+    is_wrapped = any(all(len(line) == length for line in full) for length in _BASE64_LINE_LENGTHS)
+    return "".join((*full, last)) if is_wrapped else text
+
+
+def _wrong(place: str, expected: str) -> CallError:
+    """Return the error of a value. It does not quote the value, which may be a password."""
+    return invalid(place, "{} must be {}", Word(place), Word(expected))

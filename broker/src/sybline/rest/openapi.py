@@ -5,6 +5,8 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, ServiceDescriptor
 
+from sybline.rest.selections import REDRIVE
+
 _WHOLE: Final = {"type": "integer", "minimum": 0}
 _LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "a number, as text"}
 _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
@@ -117,9 +119,9 @@ def describe_api(
                 "operationId": f"{name}.{method.name}",
                 "tags": [name],
                 **({"security": []} if method.name in without_session else {}),
-                "requestBody": {
-                    "content": {"application/json": {"schema": describe_message(method.input_type, schemas)}}
-                },
+                **describe_body(
+                    describe_message(method.input_type, schemas), is_required=method.input_type.full_name in _NEEDED
+                ),
                 "responses": {
                     "200": {
                         "description": "done",
@@ -141,10 +143,15 @@ def describe_api(
             "schemas": schemas,
             "securitySchemes": {
                 "token": {"type": "http", "scheme": "bearer"},
-                "nameAndToken": {"type": "http", "scheme": "basic", "description": "user name and token"},
+                "nameAndToken": {"type": "http", "scheme": "basic", "description": "user name, and token or password"},
             },
         },
     }
+
+
+def describe_body(schema: Mapping[str, Any], *, is_required: bool) -> dict[str, Any]:
+    """Return the `requestBody` entry of an operation."""
+    return {"requestBody": {"required": is_required, "content": {"application/json": {"schema": schema}}}}
 
 
 def _answer(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
@@ -156,12 +163,14 @@ def _answer(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
     return {**shown, "properties": {**shown["properties"], "token": {"type": "string"}}, "required": ["token"]}
 
 
-def describe_message(message: Descriptor, schemas: dict[str, Any]) -> dict[str, str]:
+def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
     """Return a reference to the schema of a message, which is added with all that it contains."""
     if message.full_name not in schemas:
         schemas[message.full_name] = {}  # first, because messages may contain themselves
         needed = _NEEDED.get(message.full_name, "").split()
         properties = {field.name: _field(field, schemas) for field in message.fields}
+        if message.full_name == REDRIVE:
+            properties["all"] = _TYPES[FieldDescriptor.TYPE_BOOL]
         for name in needed:
             properties[name] = {**properties[name], **_describe_needed(message, message.fields_by_name[name])}
         schemas[message.full_name] = {"type": "object", "properties": properties, "additionalProperties": False}

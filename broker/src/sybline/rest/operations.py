@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl, unquote_to_bytes
 
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
@@ -105,7 +105,7 @@ async def _check_no_body(request: Request) -> None:
                 body += chunk
                 if len(body) > _EMPTY_BODY_BYTES_MAX:
                     raise _unexpected_body()
-    except TimeoutError as error:
+    except (TimeoutError, ClientDisconnect) as error:
         raise _unexpected_body() from error
     if not _EMPTY_BODY.fullmatch(body):
         raise _unexpected_body()

@@ -8,24 +8,24 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
+from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
-from sybline.api.error_texts import CallError
+from sybline.api.error_texts import CallError, Word
 from sybline.api.validation import invalid
 from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
+from sybline.rest.authorization import Unauthorised
 from sybline.rest.calls import (
     Answering,
     HttpCall,
-    Unauthorised,
     call_method,
     missing,
-    read_session,
 )
-from sybline.rest.json_messages import read_object
+from sybline.rest.json_messages import add_path_fields, name_fields, read_object
 from sybline.rest.operations import Operation, build_routes
 from sybline.state_machine.commands import Permission
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
@@ -33,6 +33,7 @@ from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 _BROKER: Final = "/MQ.MQEndpoints/"
 _USERS_ROLE: Final = "/accounts/roles/{username}/{role}"
 _AMOUNT: Final = re.compile("[0-9]{1,10}")
+_TEXT_ENCODINGS: Final = ("", "text", "utf8", "utf-8", "UTF-8")
 Fields = dict[str, Any]
 
 
@@ -60,7 +61,7 @@ def original_routes(answering: Answering) -> Iterator[Route]:
         )
     reads: tuple[tuple[str, str, Any], ...] = (
         ("POST", "/login", _log_in),
-        ("GET", "/login", _greet),
+        ("GET", "/login", _check_token),
         ("GET", "/info/isLeader", _is_leader),
         ("GET", "/info/routing", _keys),
         ("GET", "/info/routing/{key:path}", _queues_of_key),
@@ -79,21 +80,27 @@ def original_routes(answering: Answering) -> Iterator[Route]:
 
 # --- changes ---
 async def _carry_out(answering: Answering, change: OriginalChange, request: Request) -> Response:
-    def build(body: bytes) -> bytes:
-        given = {**read_object(body), **request.path_params}
-        try:
-            fields = _same(change.message, given) if change.fields is None else change.fields(given)
-            return change.message(**fields).SerializeToString()
-        except (TypeError, ValueError, OverflowError) as error:
-            raise invalid("request", "a field has a value of the wrong type or size") from error
+    names = tuple(change.takes["properties"] if change.takes else change.message.DESCRIPTOR.fields_by_name)
 
-    await HttpCall(request, build, read_session(request)).answer(answering, _BROKER + change.call)
+    def build(body: bytes) -> bytes:
+        given = name_fields(read_object(body, is_batch=change.message is mq_pb2.BatchMessages), names)
+        given = add_path_fields(given, request.path_params)
+        return _encode(change.message, given if change.fields is None else change.fields(given))
+
+    await HttpCall(request, build).answer(answering, _BROKER + change.call)
     return PlainTextResponse(change.text, status_code=change.status)
 
 
-def _same(message: type[Message], given: Fields) -> Fields:
-    """Return the fields that the message has, too."""
-    return {name: value for name, value in given.items() if name in message.DESCRIPTOR.fields_by_name}
+def _encode(message: type[Message], fields: Fields) -> bytes:
+    built = message()
+    for name, value in fields.items():
+        try:
+            if isinstance(value, bool) and message.DESCRIPTOR.fields_by_name[name].type != FieldDescriptor.TYPE_BOOL:
+                raise TypeError("protobuf would take it for a number")
+            built.MergeFrom(message(**{name: value}))
+        except (TypeError, ValueError, OverflowError) as error:
+            raise invalid(name, "{} has a value of the wrong type or size", Word(name)) from error
+    return built.SerializeToString()
 
 
 def _answered(given: Fields) -> Fields:
@@ -115,41 +122,41 @@ def _all_published(given: Fields) -> Fields:
     messages = given.get("messages")
     if not isinstance(messages, list) or not all(isinstance(each, dict) for each in messages):
         raise invalid("messages", "messages must be a list of JSON objects")
-    return {"messages": [mq_pb2.MessageInfo(**_published(each)) for each in messages]}
+    names = tuple(_MESSAGE["properties"])
+    return {"messages": [_published(name_fields(each, names, f"messages[{at}].")) for at, each in enumerate(messages)]}
 
 
 def _published(given: Fields) -> Fields:
-    data = given.get("data", "")
+    data, encoding = given.get("data", ""), given.get("encoding")
     if not isinstance(data, str):
         raise invalid("data", 'data must be text, or base64 with "encoding": "base64"')
-    if given.get("encoding") == "base64":
+    if encoding == "base64":
         try:
             body = base64.b64decode(data, validate=True)
         except ValueError as error:
             raise invalid("data", "data is not base64") from error
-    else:
+    elif encoding is None or encoding in _TEXT_ENCODINGS:
         body = data.encode()
+    else:
+        raise invalid("encoding", 'encoding must be "base64", or be left out for text')
     return {"routingKey": given.get("routingKey", ""), "data": body}
+
+
+def _object(required: Fields, **optional: Any) -> Fields:
+    """Return the schema of a JSON object."""
+    properties = {**required, **optional}
+    return {"type": "object", "properties": properties, "required": list(required), "additionalProperties": False}
 
 
 _TEXT: Final = {"type": "string", "minLength": 1}
 _ID: Final = {"type": "string", "format": "uuid"}
-_ANSWER: Final = {"type": "object", "properties": {"queue": _TEXT, "id": _ID}, "required": ["queue", "id"]}
-_ANSWERS: Final = {
-    "type": "object",
-    "properties": {"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}},
-    "required": ["queue", "ids"],
-}
-_MESSAGE: Final = {
-    "type": "object",
-    "properties": {"routingKey": _TEXT, "data": _TEXT, "encoding": {"type": "string", "enum": ["", "base64"]}},
-    "required": ["routingKey", "data"],
-}
-_MESSAGES: Final = {
-    "type": "object",
-    "properties": {"messages": {"type": "array", "items": _MESSAGE}},
-    "required": ["messages"],
-}
+# A program may send the fetched message back with its queue added, so `data` is allowed. It means nothing.
+_ANSWER: Final = _object({"queue": _TEXT, "id": _ID}, data={"type": "string"})
+_ANSWERS: Final = _object({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
+_MESSAGE: Final = _object(
+    {"routingKey": _TEXT, "data": _TEXT}, encoding={"type": "string", "enum": [*_TEXT_ENCODINGS, "base64"]}
+)
+_MESSAGES: Final = _object({"messages": {"type": "array", "items": _MESSAGE}})
 _ACKED: Final = partial(_all_answered, "id")
 _NACKED: Final = partial(_all_answered, "ids")
 CHANGES: Final = (
@@ -180,16 +187,12 @@ CHANGES: Final = (
 )
 
 
-# --- without a session ---
+# --- sessions ---
 async def _log_in(answering: Answering, request: Request) -> Response:
     def build(body: bytes) -> bytes:
-        given = read_object(body)
-        try:
-            return mq_pb2.Credentials(**_same(mq_pb2.Credentials, given)).SerializeToString()
-        except TypeError as error:
-            raise invalid("request", "username and password must be texts") from error
+        return _encode(mq_pb2.Credentials, name_fields(read_object(body), ("username", "password")))
 
-    call = HttpCall(request, build)
+    call = HttpCall(request, build, needs_session=False)
     try:
         await call.answer(answering, _BROKER + "Login")
     except CallError as error:
@@ -199,12 +202,14 @@ async def _log_in(answering: Answering, request: Request) -> Response:
     return JSONResponse({"token": call.sent["syb-token"]})
 
 
-async def _greet(_: Answering, __: Request) -> Response:
+async def _check_token(answering: Answering, request: Request) -> Response:
+    """The original's web console calls this before each page, and shows its login form if it fails."""
+    await call_method(answering, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     return PlainTextResponse("OK")
 
 
 async def _is_leader(answering: Answering, request: Request) -> Response:
-    answer = await HttpCall(request, b"").answer(answering, _BROKER + "IsLeaderNode")
+    answer = await HttpCall(request, b"", needs_session=False).answer(answering, _BROKER + "IsLeaderNode")
     return JSONResponse({"isLeader": mq_pb2.Status.FromString(answer).status})
 
 
@@ -216,7 +221,7 @@ async def _fetch(answering: Answering, request: Request) -> Response:
     if not _AMOUNT.fullmatch(amount) or int(amount) >= 1 << 32:
         raise invalid("amount", "Error parsing amount parameter")
     wanted = mq_pb2.RequestMessageData(queueName=queue, amount=int(amount)).SerializeToString()
-    call = HttpCall(request, wanted, read_session(request))
+    call = HttpCall(request, wanted)
     fetched = mq_pb2.MessageCollection.FromString(await call.answer(answering, _BROKER + "GetMessages"))
     return JSONResponse(
         [

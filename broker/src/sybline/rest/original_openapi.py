@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from sybline.rest.openapi import DEFAULT_ANSWER, describe_message
+from sybline.rest.openapi import DEFAULT_ANSWER, describe_body, describe_message
 from sybline.rest.original import CHANGES
 from sybline.v1 import mq_pb2
 
@@ -45,10 +45,10 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
     paths: dict[str, Any] = {}
     for change in CHANGES:
         in_path = re.findall(r"{(\w+)}", change.path)
-        body = _describe_body(change.message, schemas) if change.takes is None else change.takes
+        body = describe_message(change.message.DESCRIPTOR, schemas) if change.takes is None else change.takes
         paths.setdefault(prefix + change.path, {})[change.method.lower()] = {
             **_describe(change.method, change.path),
-            **({} if in_path or change.method == "DELETE" else _takes(body)),
+            **({} if in_path else describe_body(body, is_required=change.call != "LogOut")),
             "responses": {str(change.status): _content(change.text, "text/plain", _TEXT), "default": DEFAULT_ANSWER},
         }
     for path, answer in _READS.items():
@@ -60,23 +60,16 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
     paths[f"{prefix}/login"] = {
         "post": {
             **_describe("POST", "/login"),
-            **_takes(_describe_body(mq_pb2.Credentials, schemas)),
+            **describe_body(describe_message(mq_pb2.Credentials.DESCRIPTOR, schemas), is_required=True),
             "security": [],
             "responses": {"200": _content("done", "application/json", _object(token=_TEXT)), "default": DEFAULT_ANSWER},
         },
         "get": {
             **_describe("GET", "/login"),
-            "security": [],
-            "responses": {"200": _content("the member serves REST", "text/plain", _TEXT)},
+            "responses": {"200": _content("the token is valid", "text/plain", _TEXT), "default": DEFAULT_ANSWER},
         },
     }
     return paths
-
-
-def _describe_body(message: Any, schemas: dict[str, Any]) -> dict[str, Any]:
-    """Return the schema of a JSON object with the fields of a message. Here, others are no error."""
-    describe_message(message.DESCRIPTOR, schemas)
-    return {**schemas[message.DESCRIPTOR.full_name], "additionalProperties": True}
 
 
 def _describe(method: str, path: str) -> dict[str, Any]:
@@ -90,10 +83,6 @@ def _describe(method: str, path: str) -> dict[str, Any]:
 def _path_parameters(path: str) -> Iterator[dict[str, Any]]:
     for name in re.findall(r"{(\w+)}", path):
         yield {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
-
-
-def _takes(schema: Any) -> dict[str, Any]:
-    return {"requestBody": {"content": {"application/json": {"schema": schema}}}}
 
 
 def _content(text: str, kind: str, schema: Any) -> dict[str, Any]:

@@ -265,6 +265,11 @@ class StateReads:
         """Return when a session begins that is kept outside the log. Ask before the password is checked."""
         return self._state.outside.next_begin_ms(self._state.now_ms)
 
+    def password_caller(self, credential: Credential) -> Caller | None:
+        """Return the caller of a user's requests that have its password and no token; None: there is none left."""
+        consumer = self._state.outside.password_consumer(credential.username, credential.epoch)
+        return None if consumer is None else Caller(credential.username, consumer)
+
     def has_session(self, caller: Caller) -> bool:
         """Return whether the caller's session has not ended, as far as the log knows."""
         return access.authenticate(self._state, caller) is None

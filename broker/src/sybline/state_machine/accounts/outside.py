@@ -11,6 +11,7 @@ and cuts are log times that never repeat: a session begins after every cut that 
 later cut (ADR-0011).
 """
 
+import hashlib
 from heapq import heapify, heappop, heappush
 from typing import Final
 
@@ -20,7 +21,9 @@ from sybline import limits
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.pages import Capture, PageReader, Table
 
+SINCE_VERSION: Final = 2  # of the state; before, all sessions are in the log
 RANDOM_BYTES: Final = 9
+_PASSWORD_CONSUMERS_MAX: Final = 256  # that are ended singly between two cuts
 _BEGIN_BYTES: Final = 6
 _ROWS_PER_PAGE: Final = 256
 _cuts_decoder = msgpack.Decoder(list[tuple[str, tuple[int, bytes]]])
@@ -62,6 +65,20 @@ class OutsideSessions:
     def next_begin_ms(self, now_ms: int) -> int:
         """Return when a session begins whose password is checked against this state."""
         return max(now_ms, self._newest_cut_ms + 1)
+
+    def password_consumer(self, user: str, epoch: int) -> bytes | None:
+        """Return the consumer id that all members use for a user's requests with a password; None: all have ended.
+
+        It begins right after the user's last cut, so the next cut ends it. It changes with the `epoch` of the
+        user's password, because a change of the password spares the session that made it.
+        """
+        cut_ms, _ = self._cuts.get(user) or (0, b"")
+        identity = hashlib.sha256(f"{epoch}:{user}".encode()).digest()[: RANDOM_BYTES - 1]
+        for number in range(_PASSWORD_CONSUMERS_MAX):
+            consumer = outside_consumer(identity + bytes([number]), cut_ms + 1)
+            if consumer not in self._ended:
+                return consumer
+        return None
 
     def has_ended(self, caller: Caller) -> bool:
         """Return whether the session of a caller has ended; its user exists."""

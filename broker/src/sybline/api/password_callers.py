@@ -1,0 +1,108 @@
+"""Authenticates REST requests that carry a password instead of a token, as `curl -u` sends it.
+
+No session is opened. All such requests of a user are one consumer, whose id every member derives from the replicated
+state, so a message can be fetched through one member and acked through another. To the state machine it is a session
+that is kept outside the log.
+
+A password that was right is remembered as a keyed digest while the user's credential stays the same, so that only the
+first request pays for a password hash.
+"""
+
+import asyncio
+import hmac
+import secrets
+from collections import OrderedDict
+from typing import Final
+from weakref import WeakValueDictionary
+
+from sybline import limits
+from sybline.api.call import Call
+from sybline.api.credentials import Credentials
+from sybline.api.error_texts import CallError, refuse
+from sybline.api.parts import ApiParts
+from sybline.api.validation import check_credentials
+from sybline.state_machine.accounts.outside import SINCE_VERSION
+from sybline.state_machine.commands import Caller
+from sybline.state_machine.read import Credential
+from sybline.v1 import mq_pb2
+from sybline.white_space import trim
+
+WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
+
+
+class PasswordCallers:
+    """Finds the caller that a user name and a password stand for."""
+
+    def __init__(self, parts: ApiParts) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._credentials = Credentials(parts)
+        self._key = secrets.token_bytes(32)
+        self._verified: OrderedDict[str, tuple[int, bytes]] = OrderedDict()  # epoch and digest, by user
+        # Requests with the same password wait for the first one's hash. Only they keep a lock alive.
+        self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
+
+    async def find_caller(self, call: Call, username: str, password: str) -> Caller:
+        """Return the caller.
+
+        Raises:
+            CallError: UNAUTHENTICATED for a wrong name or password, RESOURCE_EXHAUSTED from the login throttle, or
+                FAILED_PRECONDITION if the cluster cannot provide such a caller.
+        """
+        username = trim(username)
+        try:
+            check_credentials(mq_pb2.Credentials(username=username, password=password))
+        except CallError as error:
+            raise _wrong_password() from error
+        # Also for a remembered password: otherwise a throttled guesser would still learn when a guess is right.
+        self._credentials.check_throttle(call, username)
+        credential = self._recall(call, username, password)
+        if credential is None:
+            async with self._verifying.setdefault((username, self._digest(password)), asyncio.Lock()):
+                credential = self._recall(call, username, password) or await self._verify(call, username, password)
+        if self._machine().version < SINCE_VERSION:
+            text = "a password is accepted once all members are upgraded; until then, log in and send the token"
+            raise refuse("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
+        caller = self._machine().password_caller(credential)
+        if caller is None:
+            text = "the password session of this user was ended too often; end all sessions of the user, or use a token"
+            raise refuse("FAILED_PRECONDITION", text, reason="LIMIT")
+        return caller
+
+    def _recall(self, call: Call, username: str, password: str) -> Credential | None:
+        """Return the user's credential if this password was verified against it."""
+        credential = self._credentials.of(username)
+        epoch, digest = self._verified.get(username, (None, b""))
+        if credential is None or credential.epoch != epoch:
+            return None
+        if any(hmac.compare_digest(digest, self._digest(each)) for each in self._credentials.meant_by(password)):
+            return credential
+        # Counted before any wait, or a burst of guesses would all be compared before the throttle knows of one.
+        self._credentials.count_guess(call, username, credential, password)
+        return None
+
+    async def _verify(self, call: Call, username: str, password: str) -> Credential:
+        await self._log.barrier(deadline_s=call.remaining_s())  # the password may have changed a moment ago
+        self._credentials.check_bootstrapped()
+        credential = self._credentials.of(username)
+        right = await self._credentials.find_right(call, username, password, credential)
+        if credential is None or right is None:
+            self._credentials.failed_login(call, username, credential, password)
+            raise _wrong_password()
+        current = self._credentials.of(username)
+        if current is None or current.epoch != credential.epoch:  # it was changed during the hash
+            raise _wrong_password()
+        self._credentials.succeeded(call, username)
+        self._credentials.renew_later(credential, right)
+        self._verified[username] = credential.epoch, self._digest(right)
+        self._verified.move_to_end(username)
+        if len(self._verified) > limits.USERS_MAX:
+            self._verified.popitem(last=False)
+        return credential
+
+    def _digest(self, password: str) -> bytes:
+        return hmac.digest(self._key, password.encode(), "sha256")
+
+
+def _wrong_password() -> CallError:
+    return refuse("UNAUTHENTICATED", "the user name or the password is wrong", reason=WRONG_PASSWORD)

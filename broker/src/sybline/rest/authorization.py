@@ -1,0 +1,55 @@
+"""Reads the `Authorization` header: `Bearer token`, or `Basic` with a user name and a token or a password."""
+
+import base64
+from dataclasses import dataclass, field
+
+from starlette.requests import Request
+
+from sybline.api.call import TOKEN_KEY, USERNAME_KEY
+from sybline.auth.tokens import is_like_token
+
+
+class Unauthorised(Exception):
+    """The request does not show in a known way which session it belongs to. The texts are the original's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Authorization:
+    """What a request authenticates with: the gRPC metadata of a token, or a user name and a password."""
+
+    metadata: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    password: tuple[str, str] | None = field(default=None, repr=False)
+
+
+def read_authorization(request: Request) -> Authorization:
+    """Return what a request authenticates with.
+
+    Raises:
+        Unauthorised: The header is missing or malformed.
+    """
+    shown = request.headers.get("authorization")
+    if shown is None:
+        raise Unauthorised("Unauthorized")
+    scheme, _, value = shown.partition(" ")
+    if scheme.lower() == "bearer" and value:
+        return Authorization((("authorization", f"Bearer {value.strip()}"),))
+    if scheme.lower() != "basic":
+        raise Unauthorised("Invalid Authorization header")
+    try:
+        pair = base64.b64decode(value.strip(), validate=True).decode()
+    except ValueError as error:
+        raise Unauthorised("Invalid base64 encoding") from error
+    username, colon, secret = pair.partition(":")
+    if not colon:
+        raise Unauthorised("Invalid credentials format")
+    # An expired token is never tried as a password, because it would count as a failed login and lock its user out.
+    # Neither is anything from a web page: a browser may add a remembered password to the requests of any site.
+    if is_like_token(secret) or "origin" in request.headers:
+        return Authorization(((USERNAME_KEY, username), (TOKEN_KEY, secret)))
+    return Authorization(password=(username, secret))
+
+
+def challenge(request: Request) -> dict[str, str]:
+    """Return the header for a 401. A browser is not asked for a password, so that it has none to remember."""
+    is_browser = "origin" in request.headers or "text/html" in request.headers.get("accept", "")
+    return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="Sybline"'}

@@ -1,0 +1,120 @@
+"""Tokens, and passwords in HTTP Basic authentication as `curl -u` sends them."""
+
+import asyncio
+import base64
+from typing import Any
+
+import pytest
+
+from sybline import limits
+from sybline.api.password_callers import PasswordCallers
+from sybline.auth.tokens import new_token
+from sybline.state_machine.commands import OpenSession
+from tests.broker.rest.rest_site import RestAnswer, Site
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+
+
+def basic(user: str = ADMIN, secret: str = ADMIN_PASSWORD) -> dict[str, str]:
+    return {"Authorization": "Basic " + base64.b64encode(f"{user}:{secret}".encode()).decode()}
+
+
+async def who_am_i(site: Site, user: str, secret: str, **headers: str) -> RestAnswer:
+    return await site.ask("POST", "/Accounts/WhoAmI", None, **basic(user, secret), **headers)
+
+
+async def test_get_login_checks_the_token(site: Site) -> None:
+    assert (await site.ask("GET", "/login")).text == "OK"
+    await site.ask("POST", "/logout")
+    assert (await site.ask("GET", "/login")).status == 401
+    site.headers = {}
+    assert (await site.ask("GET", "/login")).status == 401
+
+
+async def test_many_requests_with_a_password_cost_one_hash_and_no_session(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    verify, hashes = site.api.hasher.verify, []
+
+    async def counted(*arguments: Any, **more: Any) -> bool:
+        hashes.append(1)
+        return await verify(*arguments, **more)
+
+    monkeypatch.setattr(site.api.hasher, "verify", counted)
+    site.api.log.proposed.clear()
+    responses = await asyncio.gather(*(who_am_i(site, ADMIN, ADMIN_PASSWORD) for _ in range(20)))
+    assert {(each.status, each.data["username"]) for each in responses} == {(200, ADMIN)}
+    assert (len(hashes), [each for each in site.api.log.proposed if isinstance(each, OpenSession)]) == (1, [])
+
+
+async def test_a_message_is_acked_with_the_password_through_any_member_but_not_by_another_user(site: Site) -> None:
+    await site.create_queue("orders")
+    await site.publish("orders", "x")
+    await site.api.add_user("ann", "ROOT")
+    [message] = (await site.ask("GET", "/queue/fetch?queue=orders", None, **basic())).data
+    ack = {"queue": "orders", "id": message["id"]}
+    assert (await site.ask("PUT", "/queue/ack", ack, **basic("ann", "ann"))).status == 409
+    site.api.server._gate._password_callers = PasswordCallers(site.api.parts)  # as a member that has not seen the user
+    site.api.log.advance(1)
+    assert (await site.ask("PUT", "/queue/ack", ack, **basic())).status == 202
+    assert await site.counts("orders") == (0, 0)
+
+
+@pytest.mark.parametrize("is_by_id", [True, False])
+async def test_ending_its_session_requeues_the_messages_and_the_password_goes_on_working(
+    site: Site, *, is_by_id: bool
+) -> None:
+    await site.create_queue("orders")
+    await site.publish("orders", "x")
+    await site.api.add_user("ann", "ROOT")
+    for _ in range(2):
+        assert len((await site.ask("GET", "/queue/fetch?queue=orders", None, **basic("ann", "ann"))).data) == 1
+        ended = {"id": (await who_am_i(site, "ann", "ann")).data["session"]} if is_by_id else {"username": "ann"}
+        assert (await site.ask("POST", "/Accounts/EndSessions", ended)).data == {"ended": 1}
+        assert await site.counts("orders") == (1, 0)
+
+
+async def test_a_remembered_password_stops_working_when_it_is_changed_or_its_user_is_deleted(site: Site) -> None:
+    await site.api.add_user("ann", "ROOT")
+    change = {"username": "ann", "oldPassword": "ann", "newPassword": "new"}
+    assert (await site.ask("PUT", "/accounts/password", change, **basic("ann", "ann"))).status == 200
+    assert [(await who_am_i(site, "ann", each)).status for each in ("ann", "new", "ann")] == [401, 200, 401]
+    await site.ask("DELETE", "/accounts/ann")
+    assert (await who_am_i(site, "ann", "new")).status == 401
+
+
+async def test_guesses_are_throttled_even_against_a_remembered_password(site: Site) -> None:
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
+    wrong = await who_am_i(site, ADMIN, "guess")
+    assert (wrong.status, wrong.data["detail"]) == (401, "the user name or the password is wrong")
+    for number in range(limits.FAILED_LOGINS_PER_MINUTE):
+        await who_am_i(site, ADMIN, f"guess {number}")
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 429
+    site.api.log.advance(limits.FAILED_LOGIN_BACKOFF_S_MAX)
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
+
+
+async def test_expired_tokens_do_not_count_as_guesses(site: Site) -> None:
+    for _ in range(limits.FAILED_LOGINS_PER_MINUTE + 1):
+        assert (await who_am_i(site, ADMIN, new_token())).status == 401
+    await site.log_in()
+
+
+async def test_a_web_page_cannot_use_a_password_and_a_browser_is_not_asked_for_one(site: Site) -> None:
+    forged = await who_am_i(site, ADMIN, ADMIN_PASSWORD, Origin="https://other.test")
+    site.headers = {}
+    opened, by_tool = await site.ask("GET", "/login", None, Accept="text/html"), await site.ask("GET", "/login")
+    challenges = [(each.status, each.headers["www-authenticate"].split()[0]) for each in (forged, opened, by_tool)]
+    assert challenges == [(401, "Bearer"), (401, "Bearer"), (401, "Basic")]
+
+
+@pytest.mark.parametrize("path", ["/logout", "/Accounts/RenewSession"])
+async def test_methods_about_the_token_need_one(site: Site, path: str) -> None:
+    response = await site.ask("POST", path, None, **basic())
+    assert (response.status, response.data["reason"]) == (409, "TOKEN_REQUIRED")
+
+
+async def test_a_password_has_the_permissions_of_its_user(site: Site) -> None:
+    await site.api.add_user("ann", "PRODUCER")
+    await site.api.add_user("bob", "ROOT")
+    statuses = [(await site.ask("GET", "/members", None, **basic(user, user))).status for user in ("ann", "bob")]
+    assert statuses == [403, 200]
