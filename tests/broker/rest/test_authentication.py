@@ -9,6 +9,7 @@ import pytest
 from sybline import limits
 from sybline.api.password_callers import PasswordCallers
 from sybline.auth.tokens import new_token
+from sybline.errors import NoLeader
 from sybline.state_machine.commands import OpenSession
 from tests.broker.rest.rest_site import RestAnswer, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -91,6 +92,14 @@ async def test_guesses_are_throttled_even_against_a_remembered_password(site: Si
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 429
     site.api.log.advance(limits.FAILED_LOGIN_BACKOFF_S_MAX)
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
+
+
+async def test_guesses_count_even_if_their_requests_fail_before_the_hash(site: Site) -> None:
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
+    site.api.log.error = NoLeader("no leader")
+    for number in range(limits.FAILED_LOGINS_PER_MINUTE):
+        assert (await who_am_i(site, ADMIN, f"guess {number}")).status == 503
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 429
 
 
 async def test_expired_tokens_do_not_count_as_guesses(site: Site) -> None:

@@ -78,7 +78,8 @@ async def test_an_empty_body_is_accepted_where_none_is_read(site: Site, body: by
 
 
 @pytest.mark.parametrize(
-    "text", ['{"id": 17}', "Köln", "hello world!", "hello", "message", "aGk==", "=", "aGk=aGk=", "a+b_", "aGVs\nbG8=", 5]
+    "text",
+    ['{"id": 17}', "Köln", "hello world!", "hello", "message", "aGk==", "=", "aGk=aGk=", "a+b_", "aGVs\nbG8=", 5],
 )
 def test_text_is_not_taken_for_base64_in_any_position(text: object) -> None:
     for message, given, field in (

@@ -258,6 +258,15 @@ async def test_connections_without_a_handshake_do_not_hold_up_probes(
             assert (await site.get("/livez"))[0] == 200
 
 
+async def test_a_failed_handshake_frees_its_slot_for_rest(tmp_path: Path) -> None:
+    async with serving(tmp_path) as site:
+        async with dialled_often(site.http.port, 1) as [(reader, writer)]:
+            writer.write(b"GET /livez HTTP/1.1\r\nhost: a\r\n\r\n")
+            await reader.read()
+        await wait_for(lambda: not site.http._openings, what="the handshake has failed")
+        assert (await site.get("/api/v1/info/isLeader"))[0] == 200
+
+
 def _ask_without_a_goodbye(port: int, context: ssl.SSLContext) -> socket.socket:
     """Ask for an answer and the end of the connection, and never answer that end."""
     raw = socket.create_connection((LOCALHOST, port), timeout=60)
