@@ -20,6 +20,10 @@ DRAW_ANEW: Final = """new Promise((done) => {
   document.body.style.display = "none";
   frames(() => { document.body.style.display = ""; frames(done); });
 })"""
+# The port of a consumer differs in every run.
+FIX_ADDRESSES: Final = """document.querySelectorAll(".consumers td:nth-child(2)").forEach((cell) => {
+  cell.textContent = "10.4.1.17:50412";
+})"""
 LOOKS: Final = {"light": (DESK, "light"), "dark": (DESK, "dark"), "phone": (PHONE, "light")}
 
 
@@ -35,6 +39,7 @@ async def main() -> None:
             await page.emulate_media(color_scheme=colours)
             for name in PAGES:
                 await show(page, name)
+                await page.evaluate(FIX_ADDRESSES)
                 (FOLDER / f"{name}-{look}.webp").write_bytes(await take(page))
 
 

@@ -39,7 +39,7 @@ TRAFFIC = {
 PAGES = {
     "overview": ("/", "text=certificate for clients ends in 9 d"),
     "queues": ("/queues", "tbody tr"),
-    "queue": ("/queues?name=orders", "tbody .body"),
+    "queue": ("/queues?name=orders", "main:has(.consumers td) tbody .body"),
     "dead-letters": ("/dead-letters", "td:text('failed too often')"),
     "consumers": ("/consumers", "tbody tr"),
     "members": ("/members", "text=certificate for peers ends in 9 d"),
