@@ -106,10 +106,10 @@ async def test_usual_configurations_work_by_plain_http_and_other_origins_change_
         await page.keyboard.press("ControlOrMeta+V")
         assert await page.evaluate("window.pasted") == "line\r\n" * 5_000
 
-        # Another port is the same site, so the browser sends the cookie.
+        # Another port is the same site, so the browser sends the cookie of "/". It is valid wherever Host is passed on.
         await page.goto(f"http://{HOST}:{other}/")
         post = "([url, options]) => fetch(url, { method: 'POST', credentials: 'include', ...options }).catch(() => {})"
-        delete, body = f"http://{HOST}:{port}/api/call/Queues/DeleteQueue", '{"name": "orders"}'
+        delete, body = f"http://{HOST}:{port}/kept/api/call/Queues/DeleteQueue", '{"name": "orders"}'
         await page.evaluate(post, [delete, {"body": body, "mode": "no-cors"}])
         await page.evaluate(post, [delete, {"body": body, "headers": {"Sybline-Console": f"http://{HOST}:{other}/"}}])
         await page.goto(f"http://{HOST}:{port}/queues?name=orders")
