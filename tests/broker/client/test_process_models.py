@@ -98,6 +98,8 @@ if ctypes.PyDLL(None).fork() == 0:
     with sybline.connect().blocking() as own:
         own.publish("q", b"own")
     asyncio.run(publish())
+    while not shared.is_connected:
+        time.sleep(0.01)
     shared.publish("q", b"shared")
     try:
         held.ack()

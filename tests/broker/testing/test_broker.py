@@ -10,6 +10,7 @@ import pytest
 
 import sybline
 import sybline.testing
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[3]
 RUN_S = 240.0
@@ -55,3 +56,19 @@ async def test_each_is_a_cluster_of_its_own_and_ends_with_its_consumers() -> Non
         await one.close()
         with pytest.raises((StopAsyncIteration, sybline.Closed)):
             await waiting
+
+
+async def test_it_supports_keys_stored_acks_and_probes_and_leaves_no_task() -> None:
+    before = asyncio.all_tasks()
+    broker = await sybline.testing.broker()
+    await broker.create_queue("orders")
+    await broker.publish("orders", b"1")
+    for _ in range(2):
+        await broker.publish("orders", b"2", idempotency_key="two")
+    orders = broker.consume("orders", prefetch=1)
+    await (await anext(orders)).ack()
+    await broker.ping()
+    info = await broker.queue_info("orders")
+    assert (broker.is_connected, info.ready + info.leased) == (True, 1)
+    await broker.close()
+    await wait_for(lambda: asyncio.all_tasks() <= before, what="all tasks end", deadline_s=WAIT_S)

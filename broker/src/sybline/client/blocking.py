@@ -161,14 +161,19 @@ class BlockingBroker(compat.BrokerAliases):
         return self._runtime.broker
 
     def __repr__(self) -> str:
-        state = "closed" if self._is_closed else "connected" if self.is_connected else "disconnected"
+        is_connected = forks.check() in self._runtimes and self.is_connected
+        state = "closed" if self._is_closed else "connected" if is_connected else "disconnected"
         return f"<BlockingBroker {self._broker._describe()} {state}>"
 
     @property
     def is_connected(self) -> bool:
-        """Return whether a member with a leader responded to the latest attempt. It does no I/O, so probes may ask."""
-        runtime = self._runtimes.get(forks.check())
-        return runtime is not None and runtime.broker.is_connected
+        """Return whether a member with a leader responded to the latest attempt. It never blocks, so probes may ask."""
+        if self._is_closed:
+            return False
+        if forks.check() not in self._runtimes:
+            # A child that gets no traffic until it is ready would otherwise never connect. Failures are logged.
+            self._loop.start(self._here.ping, lambda _: None)
+        return self._here.is_connected
 
     @property
     def is_inherited(self) -> bool:

@@ -231,13 +231,9 @@ class BlockingConsumer:
 
 
 async def _receive(consumer: Consumer, messages: _Arrivals) -> None:
-    with suppress(StopAsyncIteration):
-        while True:
-            messages.put(await consumer._next(_ignore_lack))  # the program says when it lacks messages
-
-
-def _ignore_lack() -> None:
-    pass
+    consumer._reports_lack = False
+    async for message in consumer:
+        messages.put(message)
 
 
 def _tell_end(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:

@@ -1,7 +1,7 @@
 """The consumer of programs with asyncio."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic
 from typing import Final
@@ -41,6 +41,7 @@ class Consumer:
         self.subscription = subscription
         self._broker = broker  # a broker that nothing refers to closes
         self._yield_at_s = 0.0
+        self._reports_lack = True  # a blocking consumer reads ahead, and reports by itself when its program waits
         finalize(self, subscription.abandon).atexit = False
 
     def __repr__(self) -> str:
@@ -49,13 +50,9 @@ class Consumer:
     def __aiter__(self) -> "Consumer":
         return self
 
-    def __anext__(self) -> Awaitable[Message]:
-        return self._next(self.subscription.lack)
-
-    async def _next(self, lack: Callable[[], None]) -> Message:
-        """Return the next message. `lack` is called whenever there is none."""
+    async def __anext__(self) -> Message:
         subscription = self.subscription
-        if subscription.messages and monotonic() >= self._yield_at_s:
+        if monotonic() >= self._yield_at_s and subscription.messages:
             await subscription.send_answers()  # a handler without an await would hold them back otherwise
             self._yield_at_s = monotonic() + _BUSY_S_MAX
         while True:
@@ -65,7 +62,8 @@ class Consumer:
                     message._consumer = self
                     return message
             subscription.begin()
-            lack()
+            if self._reports_lack:
+                subscription.lack()
             await subscription.wait()
             self._yield_at_s = monotonic() + _BUSY_S_MAX
 
@@ -88,7 +86,7 @@ class Consumer:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 try:
-                    return await self._next(subscription.lack)
+                    return await anext(self)
                 except StopAsyncIteration:
                     raise ClosedError("the consumer is closed") from None
         subscription.check_connection()

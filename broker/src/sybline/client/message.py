@@ -65,7 +65,7 @@ class Message(Delivered):
         Args:
             timeout: Seconds for that wait. Default: the broker's timeout.
         """
-        return self._answer_with(self._stream.done, timeout)
+        return self._answer(self._stream.done, timeout)
 
     def nack(self, *, delay: float = 0.0, timeout: float | None = None) -> Confirmation:
         """Requeue the message as a failed attempt. It keeps its place in the queue.
@@ -76,7 +76,7 @@ class Message(Delivered):
         """
         check_delay(delay)
         is_first = not self._request
-        confirmation = self._answer_with(self._stream.returned, timeout)
+        confirmation = self._answer(self._stream.returned, timeout)
         if delay and is_first:
             self._stream.delays_ms[self.id] = ceil(delay * 1000)
         return confirmation
@@ -87,16 +87,12 @@ class Message(Delivered):
         Args:
             timeout: As for `ack`.
         """
-        return self._answer_with(self._stream.rejected, timeout)
+        return self._answer(self._stream.rejected, timeout)
 
-    def _answer_with(self, ids: list[int], timeout: float | None) -> Confirmation:
+    def _answer(self, ids: list[int], timeout: float | None = None) -> Confirmation:
         confirmation = Confirmation()
         confirmation._message = self
         confirmation._timeout = None if timeout is None else check_timeout(timeout)
-        self._answer(ids)
-        return confirmation
-
-    def _answer(self, ids: list[int]) -> None:
         if not self._request:
             stream = self._stream
             self._consumer = None
@@ -108,6 +104,7 @@ class Message(Delivered):
                     text = "queue %r: an ack or nack came after the end of its stream; message %d is delivered again"
                     log.warning(text, stream.queue, self.id)
             ids.append(self.id)
+        return confirmation
 
     async def _wait_until_stored(self, timeout: float | None) -> None:
         await self._stream.wait_until_stored(self._request, wait_limit_s(timeout, self._stream.timeout))

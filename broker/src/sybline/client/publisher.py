@@ -79,7 +79,12 @@ class Publisher:
         deadline_s = loop.time() + (self._limit_s if timeout is None else wait_limit_s(timeout, self._timeout))
         if self._bytes >= BUFFERED_BYTES_MAX:
             await self.wait_for_room(deadline_s)
-        await self._put_for_confirm(loop.create_future(), key, body, headers, deadline_s)
+        frame = self.put(key, body, headers)  # as in `_put_for_confirm`, with one call less for each message
+        future = loop.create_future()
+        frame.waiting.append((len(frame.bodies) - 1, future, deadline_s))
+        if deadline_s < self._alarm.at_s:
+            self._alarm.set(deadline_s)
+        await future
 
     async def publish_many(
         self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None

@@ -141,6 +141,7 @@ class MemoryCall(Call):
             pass
         finally:
             self.end(grpc.StatusCode.UNAVAILABLE, "the broker of the test has ended")
+            self.requests.put_nowait(None)  # as in gRPC, a read that is under way ends with the call
             for tell in context.done_callbacks:
                 tell(context)
 
