@@ -18,8 +18,8 @@ from google.protobuf.message_factory import GetMessageClass
 
 from sybline.api.error_texts import CallError, Word, escape
 from sybline.api.validation import invalid
-from sybline.documents.document import DocumentError
-from sybline.documents.json_reader import VALUES_MAX, parse_json
+from sybline.documents.document import VALUES_MAX, DocumentError
+from sybline.documents.json_reader import parse_json
 from sybline.rest.selections import check_selection
 from sybline.v1 import mq_pb2
 
