@@ -172,6 +172,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
         ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
         ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
         ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
+        ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "must not contain ','; give each name by itself"),
         ("queue: {}", "'queue' is unknown; known are queues, roles, users, settings"),
         ("settings: {queues.lease_s: 0}", "settings: queues.lease_s: '0' is not allowed; allowed: seconds from 0.1 to"),
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
@@ -311,8 +312,9 @@ async def test_a_new_dead_letter_queue_gets_the_consumers_of_its_queue_and_an_ol
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_an_empty_access_list_gets_a_warning(typed: Typed, file: Path) -> None:
-    file.write_text("queues: {pay: {consumers: []}}")
+@pytest.mark.parametrize("entries", ["[]", ""])
+async def test_an_empty_access_list_gets_a_warning(typed: Typed, file: Path, entries: str) -> None:
+    file.write_text(f"queues:\n  pay:\n    consumers: {entries}")
     assert "`consumers: []` is no restriction" in (await typed(f"definitions diff {file}"))[1]
 
 

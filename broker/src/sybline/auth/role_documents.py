@@ -86,10 +86,13 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
     """Return the document of a role. `parse_role_document` judges it, so the same rules hold for both ways in.
 
     Raises:
-        BadRoleDocument: an action that has no entity is permitted on one.
+        BadRoleDocument: an action that has no entity is permitted on one, or a name has a comma.
     """
     actions: dict[str, list[str]] = {}
     for permission in permissions:
+        for entity in (*permission.allow, *permission.deny):
+            if "," in entity:  # it would separate entries: `a,allow:*` is not a name
+                raise BadRoleDocument("invalid entity: {} must not contain ','; give each name by itself", entity)
         entries = actions.setdefault(permission.action, [])
         if _ACTIONS.get(permission.action) not in ADMIN_ACTIONS:
             entries.append(show_permission(permission))

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
-from sybline.definitions.model import SECTIONS, BadDefinitions, Definition, Definitions
+from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
 from sybline.invisible_text import escape_controls, explain_space
@@ -70,7 +70,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
         return sections[section].as_entries() if section in sections else iter(())
 
     return Definitions(
-        queues={name: _read_fields(queue, _QUEUE) for name, queue in named("queues")},
+        queues={name: _read_queue(queue) for name, queue in named("queues")},
         roles={
             name: {action: _read_fields(right, _VERDICTS) for action, right in role.as_entries()}
             for name, role in named("roles")
@@ -201,6 +201,11 @@ _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
 
 def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
     return {key: schema[key](field) for key, field in entry.as_fields(schema).items()}
+
+
+def _read_queue(entry: _Entry) -> Definition:
+    blank: Definition = {key: [] for key, _ in entry.as_entries() if key in SIDES}  # so that it gets a warning
+    return blank | _read_fields(entry, _QUEUE)
 
 
 def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:

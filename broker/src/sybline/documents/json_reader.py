@@ -28,6 +28,7 @@ from sybline.invisible_text import explain_space
 _NUMBER_CHARACTERS_MAX: Final = 400  # the largest float has 309 digits
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _DEPTH_STEPS: Final = dict.fromkeys(b"[{", 1) | dict.fromkeys(b"]}", -1)
+_SURROGATE_START: Final = re.compile(rb"u[dD]")  # a quick check that most texts fail
 _LONE_SURROGATE: Final = re.compile(rb"\\u[dD](?:[89abAB]..(?!\\u[dD][c-fC-F])|[c-fC-F](?<!\\u[dD][89abAB]..\\u[dD].))")
 # A string, with its colon if it is a key; a bracket; or a number or literal.
 _TOKEN: Final = re.compile(rb'("(?:[^"\\]++|\\.)*+")(\s*+:)?|[\[\]{}]|[^\s"\[\]{}:,]++', re.DOTALL)
@@ -82,7 +83,7 @@ def parse_json(
         is_constant = number.endswith((b"NaN", b"Infinity"))
         reason = "NaN and Infinity are not JSON values" if is_constant else "a number is too large"
         raise _error_at(raw, offset, reason) from None
-    if b"\\u" in raw and (lone := _LONE_SURROGATE.search(raw.replace(b"\\\\", b"  "))):
+    if _SURROGATE_START.search(raw) and (lone := _LONE_SURROGATE.search(raw.replace(b"\\\\", b"  "))):
         raise _error_at(raw, lone.start(), r"the escapes \ud800 to \udfff must come in pairs")
     return value
 
