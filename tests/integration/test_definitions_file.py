@@ -100,5 +100,5 @@ async def test_a_member_does_not_start_with_a_wrong_file_and_names_the_place(
     member.start()
     assert await asyncio.to_thread(member.wait_stopped, START_S) == 1
     last = member.log_text().splitlines()[-1]
-    assert last.startswith(f"sybline: {defined.file}: queues: orders: 'size' is unknown; known are routing_keys")
+    assert last.startswith(f"sybline: {defined.file} line 1: queues: orders: 'size' is unknown; known are routing_keys")
     assert not member.data_dir.exists()

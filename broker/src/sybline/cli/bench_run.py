@@ -25,7 +25,7 @@ from sybline.client.broker import Broker
 from sybline.client.errors import BrokerError
 
 _SECONDS: Final = 10.0
-_PATIENCE_S: Final = 15.0  # with a cluster that does not answer, for instance because its leader died
+_TIMEOUT_S: Final = 30.0  # for each call and message; a change of leader takes less
 _LAST_S: Final = 10.0  # for the last messages to reach a consumer
 _PROGRESS_S: Final = 1.0
 _PREFETCH: Final = 1_000
@@ -64,8 +64,8 @@ class Bench:
             CommandFailed: the cluster refused something, or did not answer. The figures until then are printed.
         """
         try:
-            async with Broker(self._access, patience_s=_PATIENCE_S) as broker:
-                await broker.create_queue(self._queue, size=_QUEUE_SIZE)
+            async with Broker(self._access, timeout=_TIMEOUT_S) as broker:
+                await broker.create_queue(self._queue, max_messages=_QUEUE_SIZE)
                 try:
                     await self._measure(broker)
                 finally:
@@ -203,7 +203,7 @@ def _now_s() -> float:
 async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
     """Return clients that have a session and a connection each."""
     async with AsyncExitStack() as stack:
-        connecting = (stack.enter_async_context(Broker(access, patience_s=_PATIENCE_S)) for _ in range(count))
+        connecting = (stack.enter_async_context(Broker(access, timeout=_TIMEOUT_S)) for _ in range(count))
         brokers = await asyncio.gather(*connecting, return_exceptions=True)
         for each in brokers:
             if isinstance(each, BaseException):
