@@ -99,13 +99,13 @@ def _parse_events(text: str) -> Iterator[Any]:
     line = 1
     try:
         for event in yaml.parse(text, Loader=yaml.BaseLoader):
-            line = event.end_mark.line + 1
+            line = event.end_mark.line + 1 if event.end_mark else line
             yield event
     except yaml.MarkedYAMLError as error:
         problem = error.problem or ""
-        mark: Any = error.problem_mark
-        if problem.startswith(("could not find expected ':'", "found unexpected end of stream")):
-            mark = error.context_mark  # where the key or the quote begins
+        is_unfinished = problem.startswith(("could not find expected ':'", "found unexpected end of stream"))
+        mark = error.context_mark if is_unfinished else error.problem_mark  # the context is where a key or quote begins
+        assert mark is not None
         hint = next((f"; {hint}" for start, hint in _HINTS.items() if problem.startswith(start)), "")
         hint = explain_space_near(text.encode(), mark.line) or hint
         raise DocumentSyntaxError(f"not valid YAML{hint}", mark.line + 1, mark.column + 1) from None
