@@ -14,6 +14,8 @@ import structlog
 from msgspec import Meta, Struct
 
 from sybline import limits
+from sybline.documents.document import DocumentError
+from sybline.documents.json_reader import parse_json
 from sybline.membership.configuration import Configuration, MemberNumber
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import Survivor, read_survivor
@@ -57,8 +59,8 @@ def load_order(path: Path) -> RecoveryOrder | None:
     if len(content) > limits.RECOVERY_FILE_BYTES_MAX:
         raise BadOrder(f"{path}: larger than {limits.RECOVERY_FILE_BYTES_MAX} bytes")
     try:
-        return msgspec.json.decode(content, type=RecoveryOrder)
-    except msgspec.DecodeError as error:
+        return msgspec.convert(parse_json(content), RecoveryOrder)
+    except (DocumentError, msgspec.ValidationError) as error:
         raise BadOrder(f"{path}: {error}") from error
 
 
