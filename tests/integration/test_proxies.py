@@ -1,6 +1,7 @@
 """Clients behind a real nginx, with the configurations of docs/operations/proxies.md."""
 
 import asyncio
+import base64
 import json
 import re
 import ssl
@@ -38,7 +39,7 @@ class Proxy:
         request = urllib.request.Request(f"https://localhost:{self.rest_port}/api/v1/{path}", data, headers)
         context = ssl.create_default_context(cafile=self.ca)
         with urllib.request.urlopen(request, timeout=HANG_S, context=context) as response:
-            return json.loads(response.read() or "null")
+            return json.load(response) if "json" in response.headers.get_content_type() else response.read()
 
 
 @pytest.fixture(scope="module")
@@ -98,4 +99,4 @@ def test_rest_carries_a_large_message_to_a_queue_with_a_slash_in_its_name(proxy:
     proxy.request("Queues/CreateQueue", {"name": "eu/orders"}, **login)
     proxy.request("broker/submit", {"routingKey": "eu/orders", "data": "ж" * limits.MIB}, **login)
     [message] = proxy.request("queue/fetch?queue=eu%2Forders", **login)
-    assert message["data"] == "ж" * limits.MIB
+    assert base64.b64decode(message["data"]).decode() == "ж" * limits.MIB

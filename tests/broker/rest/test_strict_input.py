@@ -127,13 +127,13 @@ async def test_an_empty_selection_purges_and_redrives_nothing(site: Site) -> Non
         {"all": False},
     )
     for action, method in (("purge", "PurgeQueue"), ("redrive", "RedriveMessages")):
-        for body in (None, {}, *nothing):
+        for body in (None, {}, *nothing) if action == "purge" else nothing:
             assert (await site.ask("POST", f"/queue/q-dlq/{action}", body)).status == 400, (action, body)
         for body in nothing:
             assert (await site.ask("POST", f"/Queues/{method}", {"name": "q-dlq", **body})).status == 400, body
         assert (await site.ask("POST", f"/queue/q-dlq/{action}", {"all": True, "ids": ["1"]})).status == 400
     assert await site.counts("q-dlq") == (1, 0)
-    assert (await site.ask("POST", "/queue/q-dlq/redrive", {"all": True})).data == {"moved": "1"}
+    assert (await site.ask("POST", "/queue/q-dlq/redrive")).data == {"moved": "1"}
     assert (await site.ask("POST", "/Queues/RedriveMessages", {"name": "q-dlq"})).data == {"moved": "0"}
     assert (await site.ask("POST", "/queue/q/purge", {"all": True})).data == {"purged": "1"}
 

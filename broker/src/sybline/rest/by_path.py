@@ -42,7 +42,6 @@ PATH_ROUTES: Final = (
     PathRoute("POST", "/members", "Admin.AddMember"),
     PathRoute("DELETE", "/members", "Admin.RemoveMember"),
 )
-_NEED_A_SELECTION: Final = ("Queues.PurgeQueue", "Queues.RedriveMessages")
 _PARAMETER: Final = re.compile(r"{(\w+)}")
 
 
@@ -105,4 +104,4 @@ def _describe_body(route: PathRoute, message: Any, in_path: list[str], schemas: 
         return {}
     needed = [name for name in whole.get("required", ()) if name not in in_path]
     schema = {**whole, "properties": fields, "required": needed}
-    return describe_body(schema, is_required=bool(needed) or route.call in _NEED_A_SELECTION)
+    return describe_body(schema, is_required=bool(needed) or route.call == "Queues.PurgeQueue")

@@ -74,7 +74,7 @@ def read_message(body: bytes, message: M, in_path: Mapping[str, str] = MappingPr
         CallError: A field is unknown or given twice, or its value does not fit.
     """
     given = read_object(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
-    given = check_selection(message.DESCRIPTOR.full_name, given)
+    check_selection(message.DESCRIPTOR.full_name, given)
     return ParseDict(add_path_fields(_check_message(message.DESCRIPTOR, given, ""), in_path), message)
 
 

@@ -5,7 +5,6 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, ServiceDescriptor
 
-from sybline.rest.selections import REDRIVE
 
 _WHOLE: Final = {"type": "integer", "minimum": 0}
 _LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "a number, as text"}
@@ -169,8 +168,6 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
         schemas[message.full_name] = {}  # first, because messages may contain themselves
         needed = _NEEDED.get(message.full_name, "").split()
         properties = {field.name: _field(field, schemas) for field in message.fields}
-        if message.full_name == REDRIVE:
-            properties["all"] = _TYPES[FieldDescriptor.TYPE_BOOL]
         for name in needed:
             properties[name] = {**properties[name], **_describe_needed(message, message.fields_by_name[name])}
         schemas[message.full_name] = {"type": "object", "properties": properties, "additionalProperties": False}

@@ -9,32 +9,23 @@ from typing import Any, Final
 from sybline.api.error_texts import Word
 from sybline.api.validation import invalid
 
-REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"
+_REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"
 _END_SESSIONS: Final = "sybline.v1.EndSessionsRequest"
 _REDRIVE_SELECTORS: Final = ("ids", "count", "reason")
 
 
-def check_selection(message: str, given: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields for a message, given by its full name. A redrive may have `all`, which is removed.
+def check_selection(message: str, given: dict[str, Any]) -> None:
+    """Check the fields for a message, given by its full name.
 
     Raises:
-        CallError: The request selects nothing, and the method would act on everything.
+        CallError: The request has a selection that is empty, and the method would act on everything.
     """
     if message == _END_SESSIONS and "id" in given and not given["id"]:
         raise invalid("id", "id is empty; leave it out to end all sessions of the user")
-    if message != REDRIVE:
-        return given
-    selected = [name for name in _REDRIVE_SELECTORS if not _is_empty(given.get(name), is_number=name == "count")]
-    is_all = given.get("all", False)
-    if not isinstance(is_all, bool):
-        raise invalid("all", "all must be true or false")
-    if is_all and {"ids", "count"} & {*selected}:
-        raise invalid("all", "all cannot be combined with {}", Word(selected[0]))
-    # A request that only names queues keeps the meaning that it has by gRPC.
-    names_only_queues = given and all(value and name != "all" for name, value in given.items()) and "count" not in given
-    if not (is_all or selected or names_only_queues):
-        raise invalid("ids", 'the request selects no messages: give ids, count or reason, or "all": true')
-    return {name: value for name, value in given.items() if name != "all"}
+    if message == _REDRIVE:
+        named = [name for name in _REDRIVE_SELECTORS if name in given]
+        if named and all(_is_empty(given[name], is_number=name == "count") for name in named):
+            raise invalid(named[0], "{} selects no messages; leave it out to redrive all", Word(named[0]))
 
 
 def _is_empty(value: Any, *, is_number: bool) -> bool:
