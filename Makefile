@@ -172,17 +172,17 @@ e2e-here:  # with KUBECONFIG and SYBLINE_E2E_… set
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
-manifest: sync  ## write what is generated from the resource definition and the charts (needs helm)
+manifest: sync  ## write what is generated from the version, the resource definition and the charts (needs helm)
 	$(BIN)/python -m charts.generate
 
-TAG ?= 0.1.0
+TAG ?= $(shell sed -nE 's/^version = "([^"]+)".*/\1/p' pyproject.toml)
 # python:3.12-slim for all platforms. Renew it for fixes of the system below Python; BASE=python:3.12-slim where there is no registry.
 BASE ?= python@sha256:aa943ce411423c7582288f18707ff66eddcbaeb510502d747a72aeb34f30d159
 
-image:  ## build the broker's image (needs a Docker engine), TAG=0.1.0
+image:  ## build the broker's image (needs a Docker engine); TAG=… instead of the version
 	docker build --build-arg BASE=$(BASE) -f broker/Dockerfile -t sybline:$(TAG) .
 
-operator-image:  ## build the operator's image (needs a Docker engine), TAG=0.1.0
+operator-image:  ## build the operator's image (needs a Docker engine); TAG=… instead of the version
 	docker build --build-arg BASE=$(BASE) -f operator/Dockerfile -t sybline-operator:$(TAG) .
 
 base:  # the pinned base under the tag that the Dockerfiles name, for builds that pass none

@@ -1,5 +1,6 @@
-"""Generates files from the resource definition and the charts. `make manifest` writes them, and tests compare them.
+"""Generates files from the version, the resource definition and the charts; `make manifest` writes, tests compare.
 
+- the version of pyproject.toml in the charts, and in the image tags of examples and docs;
 - the definition as a template of `sybline-operator`, which keeps it when the release is deleted;
 - the schema of the values of `sybline-cluster`, strict, from the schema of the spec;
 - `operator/install.yaml`, the operator's chart for users without Helm;
@@ -7,8 +8,10 @@
 """
 
 import json
+import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +27,15 @@ SCHEMA: Final = CHARTS / "sybline-cluster/values.schema.json"
 MANIFEST: Final = CHARTS.parent / "operator/install.yaml"
 NAMESPACE: Final = "sybline-system"
 HELM_S: Final = 60.0
+VERSION: Final = tomllib.loads((CHARTS.parent / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
+_VERSIONED: Final = (
+    "README.md",
+    "charts/*/Chart.yaml",
+    "charts/*/values.yaml",
+    "docs/**/install.md",
+    "examples/*.yaml",
+)
+_VERSION_IN_TEXT: Final = re.compile(r"(^version: |^appVersion: |\bsybline(?:-operator)?:)\d+\.\d+\.\d+", re.MULTILINE)
 
 
 # Annotations that keep the definition, for Helm, Argo CD and Flux. Argo CD heeds Helm's annotation only when an
@@ -45,6 +57,12 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: restricted
 """
+
+
+def versioned_files() -> dict[Path, str]:
+    """Return the files that name this release, each with the text that it must have."""
+    paths = (path for pattern in _VERSIONED for path in CHARTS.parent.glob(pattern))
+    return {path: _VERSION_IN_TEXT.sub(rf"\g<1>{VERSION}", path.read_text(encoding="utf-8")) for path in paths}
 
 
 def definition() -> str:
@@ -116,6 +134,8 @@ def manifest() -> str:
 
 def main() -> int:
     """Write all files."""
+    for path, text in versioned_files().items():
+        path.write_text(text, encoding="utf-8")
     DEFINITION.write_text(definition(), encoding="utf-8")
     SCHEMA.write_text(values_schema(), encoding="utf-8")
     MANIFEST.write_text(manifest(), encoding="utf-8")

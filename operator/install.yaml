@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   podSelector:
@@ -41,7 +41,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 ---
 # Source: sybline-operator/templates/crd.yaml
@@ -881,7 +881,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -897,7 +897,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -914,7 +914,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -977,7 +977,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
 subjects:
@@ -993,7 +993,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -1011,7 +1011,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   replicas: 1
@@ -1027,7 +1027,7 @@ spec:
         app.kubernetes.io/instance: sybline-operator
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.1.0
+        app.kubernetes.io/version: 0.3.0
     spec:
       serviceAccountName: sybline-operator
       # A reconcile under way ends within its own time-outs. Then the Lease is released.
@@ -1038,14 +1038,14 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: sybline-operator:0.1.0
+          image: sybline-operator:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - run
             - --listen=:8080
             - --log-level=info
           env:
-            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.1.0"}
+            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.3.0"}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE

@@ -6,7 +6,7 @@ image:
   tag: ""              # empty: the version of the chart
   pullPolicy: IfNotPresent
 # The broker's image for clusters whose spec has none. After a change, members are restarted only with an approval or in a window.
-brokerImage: sybline:0.1.0
+brokerImage: sybline:0.3.0
 # Namespaces to watch, such as [shop, staging]. Each gets a Role. If empty, the operator watches all namespaces and has a
 # ClusterRole, so it may read and change every Secret whose name it knows. Set this if you share the Kubernetes cluster.
 watchNamespaces: []

@@ -20,6 +20,7 @@ import traceback
 from pathlib import Path
 from types import FrameType
 
+from charts.generate import VERSION
 from tests.e2e.audit import FORBIDDEN, AuditTrail, account
 from tests.e2e.installation import (
     RELEASE,
@@ -214,8 +215,8 @@ def parse(words: list[str]) -> argparse.Namespace:
     )
     known = {name: os.environ.get(f"SYBLINE_E2E_{name}") for name in ("IMAGE", "OPERATOR_IMAGE", "AUDIT_LOG")}
     for flag, name, text in (
-        ("--image", known["IMAGE"] or "sybline:0.1.0", "the broker's, loaded into the nodes"),
-        ("--operator-image", known["OPERATOR_IMAGE"] or "sybline-operator:0.1.0", "likewise"),
+        ("--image", known["IMAGE"] or f"sybline:{VERSION}", "the broker's, loaded into the nodes"),
+        ("--operator-image", known["OPERATOR_IMAGE"] or f"sybline-operator:{VERSION}", "likewise"),
     ):
         parser.add_argument(flag, default=name, metavar="NAME:TAG", help=f"{text} (%(default)s)")
     parser.add_argument(

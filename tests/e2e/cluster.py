@@ -16,6 +16,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final, Protocol
 
+from charts.generate import VERSION
 from tests.e2e.images import ROOT, Images, build, wanted_images
 from tests.e2e.kube import Failed, Json, run
 from tests.e2e.processes import follow, stream
@@ -33,7 +34,7 @@ NOTHING_STATUS: Final = 2
 NOTHING: Final = """\
 there is no Kubernetes here to test on. One of these gives one:
   * KUBECONFIG=… of any cluster whose nodes have the images; SYBLINE_E2E_IMAGE and SYBLINE_E2E_OPERATOR_IMAGE name them
-    (default: sybline:0.1.0 and sybline-operator:0.1.0, which `make image operator-image` builds)
+    (default: sybline and sybline-operator of this version, which `make image operator-image` builds)
   * a Docker engine that runs containers, with `kind`, `kubectl` and `helm` in PATH"""
 
 
@@ -83,8 +84,8 @@ class Given:
     def up(self) -> Environment:
         """Use it as it is."""
         images = Images(
-            os.environ.get("SYBLINE_E2E_IMAGE", "sybline:0.1.0"),
-            os.environ.get("SYBLINE_E2E_OPERATOR_IMAGE", "sybline-operator:0.1.0"),
+            os.environ.get("SYBLINE_E2E_IMAGE", f"sybline:{VERSION}"),
+            os.environ.get("SYBLINE_E2E_OPERATOR_IMAGE", f"sybline-operator:{VERSION}"),
         )
         audit_log = os.environ.get("SYBLINE_E2E_AUDIT_LOG", "")
         enforces_policies = bool(os.environ.get("SYBLINE_E2E_NETWORK_POLICIES"))

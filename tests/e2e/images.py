@@ -1,11 +1,11 @@
 """The two images of the working tree. Their tag is a hash of their content, so an unchanged tree builds nothing."""
 
 import hashlib
-import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from charts.generate import VERSION
 from tests.e2e.kube import Failed, run
 from tests.e2e.processes import stream
 
@@ -19,7 +19,6 @@ CONTEXT: Final = (
     "operator/src/**/*",
 )  # as .dockerignore has it
 DOCKERFILES: Final = {"broker": "broker/Dockerfile", "operator": "operator/Dockerfile"}
-VERSION: Final = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 BUILD_S: Final = 1_200.0  # the first time; later the layers with the requirements exist
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 import pytest
 
+from charts.generate import VERSION
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.network import network_policy
@@ -21,7 +22,7 @@ from tests.operator.desired import OWNER
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.network_policies]
 
-IMAGE: Final = os.environ.get("SYBLINE_E2E_IMAGE", "sybline:0.1.0")
+IMAGE: Final = os.environ.get("SYBLINE_E2E_IMAGE", f"sybline:{VERSION}")
 PYTHON: Final = "/opt/sybline/bin/python"
 PORTS: Final = [CLIENT_PORT, HTTP_PORT, PEER_PORT, REST_PORT]
 LISTEN: Final = f"""\

@@ -1,4 +1,4 @@
-"""Members of the first release and of this program in one cluster: an upgrade under load, and back while possible."""
+"""Members of earlier releases and of this program in one cluster: an upgrade under load, and back while possible."""
 
 import asyncio
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from tests.support.checker import check
 from tests.support.client import Client
 from tests.support.cluster import CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.releases import FIRST, THIS, Release, StoredState, installed, stored_state
+from tests.support.releases import FIRST, SECOND, THIS, Release, StoredState, installed, stored_state
 from tests.support.waiting import wait_for, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
@@ -100,6 +100,28 @@ async def test_an_upgrade_from_the_first_release_under_load_and_back_before_the_
     upgraded = await states(cluster, dict.fromkeys(cluster.members, THIS))
     assert len({state.digest for state in upgraded.values()}) == 1, f"seed {SEED}: {upgraded}"
     await refuses_to_go_back(cluster, first)
+
+
+async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluster: Callable[..., Cluster]) -> None:
+    second = await asyncio.to_thread(installed, SECOND)
+    cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}"})
+    for member in cluster.members.values():
+        member.program = second.program
+    await cluster.start_and_wait()
+    async with running_load(Load(cluster.addresses, LIGHT, SEED)) as load:
+        for member, release in ((1, THIS), (2, THIS), (1, second)):
+            await replace_program(cluster, member, release)
+        mixed = await states(cluster, {1: second, 2: THIS, 3: second})
+        assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
+        await cluster.restart()
+        for member in (1, 3):
+            await replace_program(cluster, member, THIS)
+        await load.stop()
+        await load.log_out()
+        drained = await load.drain(quiet_s=1.0)
+    report = check(load.history, drained=drained, lease_s=LIGHT.lease_s)
+    assert report.is_clean, f"seed {SEED}: {report}"
+    assert load.confirmed > 0
 
 
 async def refuses_to_go_back(cluster: Cluster, first: Release) -> None:

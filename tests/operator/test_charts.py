@@ -100,3 +100,9 @@ def test_an_operator_that_is_gone_is_reported_although_others_act() -> None:
     groups = yaml.safe_load(ALERTS.read_text())["groups"]
     rules = {rule["alert"]: rule["expr"] for group in groups for rule in group["rules"]}
     assert "unless max by (namespace, job)" in rules["SyblineOperatorNobodyActs"]
+
+
+def test_charts_examples_and_docs_name_the_version_of_the_package() -> None:
+    for path, text in generate.versioned_files().items():
+        assert path.read_text() == text, f"make manifest: {path}"
+    assert f"image: sybline-operator:{generate.VERSION}" in generate.MANIFEST.read_text()

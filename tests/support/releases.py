@@ -16,6 +16,7 @@ from tests.support.cluster import ROOT, SYBLINE
 from tests.support.needs import missing
 
 FIRST = "f907183"  # the first release: version 1 of all formats
+SECOND = "c3159fd4"  # 0.2.0: version 2 of the state
 INSTALLED = ROOT / "build" / "releases"
 INSTALL_S = 120.0
 STATE_S = 120.0

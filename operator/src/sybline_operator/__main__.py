@@ -7,12 +7,13 @@ import os
 import socket
 import sys
 from importlib import resources
+from importlib.metadata import version
 from typing import Final
 
 from sybline.white_space import trim
 
 IMAGE_VARIABLE: Final = "SYBLINE_OPERATOR_BROKER_IMAGE"
-DEFAULT_IMAGE: Final = "sybline:0.1.0"
+DEFAULT_IMAGE: Final = f"sybline:{version('sybline')}"
 
 
 def main() -> int:

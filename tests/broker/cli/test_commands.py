@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from charts.generate import VERSION
 from sybline.cli.client_command import NO_READER_STATUS
 from sybline.cli.main import main
 from tests.support.waiting import HANG_S
@@ -43,7 +44,7 @@ def write(tmp_path: Path, text: str) -> str:
 def test_version_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["version"]) == 0
     out = capsys.readouterr().out
-    assert out.startswith("sybline 0.1.0 (Python ")
+    assert out.startswith(f"sybline {VERSION} (Python ")
     assert out.count("\n") == 1
 
 
@@ -51,7 +52,7 @@ def test_python_m_sybline_is_the_same_command() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sybline", "version"], capture_output=True, text=True, timeout=HANG_S, check=True
     )
-    assert done.stdout.startswith("sybline 0.1.0")
+    assert done.stdout.startswith(f"sybline {VERSION}")
 
 
 def test_version_loads_nothing_that_takes_long() -> None:

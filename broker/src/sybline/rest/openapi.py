@@ -5,7 +5,6 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, ServiceDescriptor
 
-
 _WHOLE: Final = {"type": "integer", "minimum": 0}
 _LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "a number, as text"}
 _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
