@@ -107,8 +107,9 @@ async def test_after_a_timeout_the_next_message_goes_to_another_member(api: Api,
 async def test_a_message_for_a_cluster_that_is_down_is_certainly_not_stored(api: Api, relay: Relay) -> None:
     async with relay.connect() as broker:
         await relay.stop()
-        await times_out(broker.ping(timeout=SHORT_S))
-        for call in (broker.publish("q", b"x", timeout=SHORT_S), broker.create_queue("r", timeout=1)):
+        while "failed to connect" not in str(await times_out(broker.ping(timeout=0))):
+            pass  # the client has not noticed yet that its connection is closed
+        for call in (broker.publish("q", b"x", timeout=SHORT_S), broker.create_queue("r", timeout=0)):
             error = await times_out(call)
             assert (error.outcome_unknown, error.retryable) == (False, True)
             assert "failed to connect" in str(error)
@@ -143,6 +144,17 @@ async def test_time_in_which_the_program_blocks_the_loop_does_not_fail_its_messa
         await sending.send("q", b"x")
         time.sleep(0.3)
     assert total(api) == 1
+
+
+async def test_a_call_that_times_out_while_the_loop_is_blocked_has_an_unknown_outcome(relay: Relay) -> None:
+    async with relay.connect() as broker:
+        relay.flows.clear()
+        call = asyncio.create_task(broker.create_queue("r", timeout=SHORT_S))
+        for _ in range(10):
+            await asyncio.sleep(0)
+        time.sleep(2 * SHORT_S)
+        assert (await times_out(call)).outcome_unknown
+        relay.flows.set()
 
 
 @pytest.mark.parametrize(("timeout", "error"), [(-1, ValueError), (math.nan, ValueError), ("5", TypeError)])

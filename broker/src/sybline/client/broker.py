@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, NoReturn
-from urllib.parse import SplitResult, urlsplit
 from weakref import finalize
 
 import grpc
@@ -367,21 +366,6 @@ def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
 
 def __getattr__(name: str) -> Any:
     return compat.find_old_class(name, globals())
-
-
-def parse_url(text: str, *, name: str) -> SplitResult:
-    """Return the parts of the URL of a cluster. `name`: of the variable or setting that has it.
-
-    Raises:
-        ValueError: it is none. The error does not repeat the text, because a password is in it.
-    """
-    parts = urlsplit(text)
-    if parts.scheme != "sybline" or not parts.netloc or parts.path.strip("/") or parts.query or parts.fragment:
-        raise ValueError(
-            f"{name} must be like sybline://USER:PASSWORD@HOST:2221,HOST:2221; in the password, characters "
-            "such as @ / # ? are written as %40 %2F %23 %3F"
-        )
-    return parts
 
 
 def _load_certificates(ca: Path | str, certificate: tuple[Path | str, Path | str] | None) -> Certificates:

@@ -195,7 +195,9 @@ class Connection:
             try:
                 async with asyncio.timeout_at(deadline.ends_s + _GRACE_S):
                     answer = await self.ask(method, request, more=more, at=at, ends_s=deadline.ends_s)
-            except TimeoutError:  # the session has ended, and another task is logging in
+            except TimeoutError:  # the loop was blocked, or the call waits for another task's login
+                may_be_done = True
+                self.move_on(session.channel)
                 raise self._unavailable(None) from None
             except grpc.aio.AioRpcError as error:
                 if (rejected := rejection(error)) is not None:
@@ -357,7 +359,7 @@ class Connection:
     def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
         """Return the exception for a call whose time is over. `error`: of its last attempt, if it made one."""
         if error is None:
-            text = f"no member accepted a login in time: {self.status.last_failure}"
+            text = f"no member did it in time: {self.status.last_failure}"
             return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
         reason = read_reason(error)
         tls = "" if reason or self._last_session else f", {'with' if self._access.tls else 'without'} TLS"
