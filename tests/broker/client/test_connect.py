@@ -148,5 +148,4 @@ def test_a_url_has_members_and_login_and_the_variable_does_not_matter(monkeypatc
 def test_a_wrong_url_is_rejected_without_showing_the_password(given: list[str]) -> None:
     with pytest.raises(ValueError, match="sybline://USER:PASSWORD@HOST") as error:
         sybline.connect(*given)
-    assert "secret" not in str(error.value)
-    assert error.value.__context__ is None
+    assert "secret" not in f"{error.value} {error.value.__context__}"

@@ -216,8 +216,8 @@ class BlockingConsumer:
     def close(self) -> None:
         """Send all answers and end. Members return unanswered messages to their queue, and not as failed."""
         self._is_stopped = True
-        with suppress(Empty):
-            while True:
+        with suppress(Empty):  # another thread may take the last one
+            while not self._messages.empty():
                 self._messages.get(timeout=0)
         self._messages.put(None)
         with suppress(ClosedError):  # it has ended with its broker, or belongs to the parent process
