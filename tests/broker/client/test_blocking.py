@@ -71,7 +71,8 @@ def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
             broker.publish("q", b"x")
             interrupted = is_interrupted(lambda: call(broker), at)
         gc.collect()  # pytest turns a warning of a coroutine into an error
-        assert not caplog.messages
+        # Ctrl-C while `run` waits for its threads closes the consumer under them, and the client logs their lost acks.
+        assert not [message for message in caplog.messages if "is delivered again" not in message]
         if not interrupted:
             return
     pytest.fail("the call did not end")
