@@ -117,15 +117,15 @@ def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
 
 
 # --- the start of a task ---
-def _may_start(request: Any) -> bool:
-    """Store the early ack, or check the lease of a late-ack task. Return False if the queue delivers it again."""
+def _may_start(request: Any, *, may_ack: bool = True) -> bool:
+    """Store the early ack, or else check the lease. Return False if the queue delivers the task again."""
     from celery.worker import state
 
     channel, tag = request.message.channel, request.message.delivery_tag
     lease = channel.unacked.get(tag) if isinstance(channel, SyblineChannel) else None
     if lease is None:  # acked already, as in a queue with `no_ack`
         return True
-    if request.task.acks_late:
+    if request.task.acks_late or not may_ack:
         # A rate-limited task would wait for its next turn just as long, and never run.
         may_start = lease.check_before_start(may_requeue=not request.task.rate_limit)
     else:
@@ -190,9 +190,15 @@ class _OutboundJobs(deque[Any]):
         while True:
             job = super().popleft()
             request = _request_of(job._accept_callback)
-            # The pool puts a job back if its child dies first.
-            if request is None or job._accepted or hasattr(job, "passed_lease_check") or _may_start(request):
+            is_checked = job._accepted or hasattr(job, "passed_lease_check")  # it returns here if its child dies first
+            if request is None or is_checked or _may_start(request, may_ack=not self._may_be_recycling()):
                 job.passed_lease_check = True
                 return job
             job.discard()
             self._pool._putlock.release()
+
+    def _may_be_recycling(self) -> bool:
+        """Return whether a child may be exiting. The pool still writes jobs to it, and a shutdown discards them."""
+        pool = self._pool
+        tasks_max = 1 if pool._max_memory_per_child else pool._maxtasksperchild
+        return bool(tasks_max) and any(done.value >= tasks_max for done in pool._on_ready_counters.values())
