@@ -302,6 +302,16 @@ async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Applicati
     assert "lost its lease" in local.log("one")
 
 
+async def test_a_warm_shutdown_loses_no_task_while_children_are_replaced(local: Application, api: Api) -> None:
+    local.configure(task_acks_late=False)
+    worker = local.start_worker("one", "-c", "2", "--max-tasks-per-child", "1", "--without-mingle")
+    await asyncio.to_thread(local.run, f"for n in range({TASKS}): work.delay(n)")
+    await wait_for(lambda: len(local.effects()) >= 3, what="children were replaced")
+    worker.terminate()
+    await wait_for(lambda: worker.poll() is not None, what="the worker ends")
+    assert len(local.effects()) + sum(counts(api)) >= TASKS
+
+
 async def test_results_are_polled_after_get_and_tasks_are_sent_after_a_fork_without_hooks(local: Application) -> None:
     local.configure(result_backend="rpc://", task_queues={"celery": {"no_ack": True}})
     local.start_worker("one", "-P", "solo", "--without-mingle")

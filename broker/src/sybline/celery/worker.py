@@ -190,9 +190,15 @@ class _OutboundJobs(deque[Any]):
         while True:
             job = super().popleft()
             request = _request_of(job._accept_callback)
-            is_checked = job._accepted or hasattr(job, "passed_lease_check")  # it returns here if its child dies first
-            if request is None or is_checked or _may_start(request, may_ack=not self._may_be_recycling()):
+            if request is None or job._accepted or hasattr(job, "passed_lease_check"):  # back from a child that died
+                return job
+            may_ack = not (request.task.acks_late or self._may_be_recycling())
+            if _may_start(request, may_ack=may_ack):
                 job.passed_lease_check = True
+                if may_ack:
+                    # A shutdown discards jobs that no child has accepted yet. This one runs anyway, and its child
+                    # would wait for 30 s for the pool to read the result.
+                    job.discard = lambda: None
                 return job
             job.discard()
             self._pool._putlock.release()
