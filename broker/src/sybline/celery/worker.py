@@ -7,6 +7,7 @@
 """
 
 import logging
+import re
 from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -36,6 +37,16 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
             Mingle.compatible_transports.add("sybline")
             Gossip.compatible_transports.add("sybline")
             sender.app.steps["consumer"].add(SyblineStep)
+            sender.stats = partial(_mask_failover_urls, sender.stats)
+
+
+def _mask_failover_urls(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    """Return the worker's statistics without the passwords that Celery 5.5 leaves in its failover URLs."""
+    shown = stats()
+    broker = shown.get("broker")
+    if isinstance(broker, dict):
+        broker["alternates"] = [re.sub(r"(://[^:]*):.*@", r"\1:**@", url) for url in broker["alternates"]]
+    return shown
 
 
 class SyblineStep(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
