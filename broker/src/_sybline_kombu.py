@@ -13,8 +13,8 @@ class _Finder:
     def find_spec(self, name: str, path: "list[str] | None" = None, target: object = None) -> object:
         if name != "kombu.transport":
             return None
-        for finder in sys.meta_path:
-            spec = None if finder is self else finder.find_spec(name, path)
+        for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
+            spec = finder.find_spec(name, path) if hasattr(finder, "find_spec") else None
             if spec is not None:
                 spec.loader = _Loader(spec.loader)
                 return spec
