@@ -381,6 +381,7 @@ async def test_a_redis_that_serves_only_reads_is_unhealthy(tmp_path: Path, harm:
             await command(server, *harm.split())
             for _ in range(2):
                 await store.look()
+                assert error in store.trouble
                 with suppress(StoreUnreachable):
                     await store.put(SESSION, keep_ms=KEEP_MS)
                 assert await store.get(TOKEN) == SESSION
