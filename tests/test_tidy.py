@@ -159,7 +159,7 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
 
 def test_broad_excepts_stand_only_at_the_named_edges() -> None:
     edges = {
-        "broker/src/sybline/api/handlers.py",
+        "broker/src/sybline/api/dispatch.py",
         "broker/src/sybline/client/handlers.py",
         "broker/src/sybline/state_machine/machine.py",
     }

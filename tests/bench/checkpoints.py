@@ -16,7 +16,6 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from sybline.process_memory import give_back_memory
 from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
@@ -39,6 +38,7 @@ from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore, newest_checkpoint
 from sybline.storage.files import RealFiles
 from sybline.storage.identity import FileOwner
+from sybline.util.process import give_back_memory
 from tests.bench.own_cluster import OwnCluster
 from tests.bench.report import MIB
 

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from sybline.acceptor import listen
+from sybline.util.acceptor import listen
 from tests.support.ports import has_ipv6
 
 

@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from sybline.fail_stop import EXIT_CODE, LAST_WORDS_S, FailStopEdge
+from sybline.util.fail_stop import EXIT_CODE, LAST_WORDS_S, FailStopEdge
 
 FILLS_ITS_CONSOLE = """
 import os
-from sybline.fail_stop import end_process
+from sybline.util.fail_stop import end_process
 os.set_blocking(2, False)
 try:
     while True:

@@ -5,7 +5,7 @@ from google.protobuf.message import DecodeError
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from sybline.large_field import LargeField
+from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
 BODIES = LargeField(pb.PublishRequest, "bodies")

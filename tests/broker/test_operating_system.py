@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline import operating_system
+from sybline.util import operating_system
 
 
 def test_the_work_of_a_thread_includes_its_waiting_and_is_its_processor_time_where_the_system_tells_no_more(

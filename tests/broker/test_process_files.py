@@ -6,7 +6,7 @@ import sys
 PROGRAM = """
 import errno
 import resource
-from sybline.process_files import open_files, open_files_max, raise_open_files_limit
+from sybline.util.process import open_files, open_files_max, raise_open_files_limit
 
 resource.setrlimit(resource.RLIMIT_NOFILE, (64, 128))
 assert open_files_max() == 64

@@ -4,12 +4,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from sybline.process_memory import give_back_memory, group_limits, resident_bytes, usable_bytes
+from sybline.util.process import give_back_memory, group_limits, resident_bytes, usable_bytes
 
 PROGRAM = """
 import gc
 from pathlib import Path
-from sybline.process_memory import GC_THRESHOLDS, settle_memory
+from sybline.util.process import GC_THRESHOLDS, settle_memory
 
 def resident_mib():
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096 / 2**20

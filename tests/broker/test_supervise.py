@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sybline.errors import FailStop
-from sybline.supervise import supervise
+from sybline.util.fail_stop import supervise
 from tests.support.waiting import wait_for
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 
 @pytest.mark.parametrize(

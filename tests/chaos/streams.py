@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from unittest import mock
 
 import sybline
-from sybline.api.consume_stream import LEASE_MS
+from sybline.api.streams.consume import LEASE_MS
 from sybline.client import publisher as publisher_module
 from sybline.client.consumer import Consumer, Message
 from tests.support.checker import (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sybline.operating_system import IS_LINUX
+from sybline.util.operating_system import IS_LINUX
 from tests.support.client import Client, Metadata, logged_in
 from tests.support.cluster import Cluster, started_by_forks
 

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from sybline.cli.dev_cluster import DevOptions, plan_cluster
-from sybline.cli.fleet import Fleet
+from sybline.cli.dev.cluster import DevOptions, plan_cluster
+from sybline.cli.dev.processes import Fleet
 from sybline.v1 import mq_pb2
 from tests.support.channels import Trust
 from tests.support.client import Client

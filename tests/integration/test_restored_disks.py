@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.fail_stop import EXIT_CODE
+from sybline.util.fail_stop import EXIT_CODE
 from tests.support.client import logged_in
 from tests.support.cluster import SYBLINE, Cluster, Member
 from tests.support.waiting import HANG_S

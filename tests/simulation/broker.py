@@ -12,7 +12,6 @@ from functools import partial
 from typing import cast
 
 from sybline.errors import NotApplied, OutcomeUnknown, SyblineError
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.configuration import MemberChange
 from sybline.replication.calls.leader_route import Intake, LeaderRoute
 from sybline.replication.calls.log_time import LogTime
@@ -34,6 +33,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Refused
+from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import OpenEdge
 from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host

@@ -18,7 +18,6 @@ from typing import cast
 
 from sybline import limits
 from sybline.errors import FailStop
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import Introduction, Refusal
 from sybline.membership.configuration import Configuration
 from sybline.replication.interface import ReplicatedState
@@ -31,6 +30,7 @@ from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.identity import Identity
 from sybline.storage.journal import CorruptData, JournalOptions
+from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import Application, OpenEdge
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Crashed, SimulatedDisk

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import cast
 
 from sybline.errors import NoLeader, OutcomeUnknown
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.configuration import ChangeRefused, MemberChange
 from sybline.replication.calls.administration import (
     Administration,
@@ -21,6 +20,7 @@ from sybline.replication.calls.leader_route import LeaderRoute, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import LeaderCall
+from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import OpenEdge
 from tests.simulation.host import Host
 from tests.simulation.watched import WatchedNode

@@ -12,7 +12,7 @@ import grpc
 
 from sybline import limits
 from sybline.api import server
-from sybline.api.parts import ApiParts, MemberFacts
+from sybline.api.context import ApiParts, MemberFacts
 from sybline.api.polls import PollMemory
 from sybline.api.server import ApiServer
 from sybline.api.stored_sessions import StoredSessions

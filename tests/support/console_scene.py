@@ -16,7 +16,7 @@ from aiohttp import ClientSession, CookieJar
 from msgspec import structs
 from playwright.async_api import Page
 
-from sybline.api.parts import CertificateInUse
+from sybline.api.context import CertificateInUse
 from sybline.api.server import ApiServer
 from sybline.client.access import Access
 from sybline.console.history import EVERY_S

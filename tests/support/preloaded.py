@@ -83,8 +83,8 @@ class Starter:
 
 def _serve_requests() -> int:
     """Fork a member for each request. In a member, return its exit status."""
+    from sybline.cli.commands.serve import load_program
     from sybline.cli.main import main
-    from sybline.cli.serve import load_program
 
     load_program()
     for line in sys.stdin:

@@ -5,7 +5,7 @@ from ipaddress import AddressValueError, IPv6Address
 from typing import Final
 
 from sybline import limits
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 CLIENT_PORT: Final = 2221  # of a member, unless its settings say otherwise
 _HOST: Final = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?")

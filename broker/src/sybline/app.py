@@ -18,7 +18,7 @@ import structlog
 from starlette.types import ASGIApp
 
 from sybline import limits
-from sybline.api.parts import ApiParts, CertificateInUse, MemberFacts
+from sybline.api.context import ApiParts, CertificateInUse, MemberFacts
 from sybline.api.polls import PollMemory
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
@@ -36,25 +36,22 @@ from sybline.definitions.given_passwords import GivenPasswords
 from sybline.definitions.model import BadDefinitions
 from sybline.definitions.routes import definition_routes, describe_definitions
 from sybline.definitions.takeover import Takeover, load_definitions
-from sybline.errors import REMOVED, FailStop
-from sybline.fail_stop import end_process
+from sybline.errors import DISK_ADVICE, REMOVED, FailStop
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
-from sybline.process_files import open_files_max, raise_open_files_limit
-from sybline.process_memory import settle_memory
 from sybline.replication.member import Member
 from sybline.replication.recovery.recovery_order import carry_out_file
 from sybline.rest.app import RestApi
 from sybline.rest.errors import ERROR_HANDLERS
-from sybline.storage.errors import DISK_ADVICE
 from sybline.storage.files import DISK_ERRORS, RealFiles
 from sybline.storage.journal import CorruptData, DirectoryInUse
-from sybline.supervise import supervise
 from sybline.telemetry.logging import set_level
 from sybline.telemetry.losses import log_losses, write_losses
 from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.unreadiness import UnreadinessLog
 from sybline.tls.files import BadMaterial
+from sybline.util.fail_stop import end_process, supervise
+from sybline.util.process import open_files_max, raise_open_files_limit, settle_memory
 
 if TYPE_CHECKING:
     from sybline.api.stored_sessions import StoredSessions

@@ -21,6 +21,7 @@ This module does not import gRPC: `api` maps the names to codes.
 
 from typing import ClassVar, Final
 
+DISK_ADVICE: Final = "Check the disk and its file system, then start this member again."
 REMOVED: Final = "this member was removed from the cluster"  # also how `/readyz` begins then
 
 

@@ -10,7 +10,7 @@ from importlib import resources
 from importlib.metadata import version
 from typing import Final
 
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 IMAGE_VARIABLE: Final = "SYBLINE_OPERATOR_BROKER_IMAGE"
 DEFAULT_IMAGE: Final = f"sybline:{version('sybline')}"

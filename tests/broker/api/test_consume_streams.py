@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.api import consume_stream
 from sybline.api.server import _connection_age
+from sybline.api.streams import consume as consume_stream
 from sybline.state_machine.commands import AnyCommand, Checkout, Enqueue, EnqueueRun
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2

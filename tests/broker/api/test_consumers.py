@@ -8,11 +8,11 @@ import grpc
 import pytest
 
 from sybline.api import consumer_reports
-from sybline.api.consume_stream import LEASE_MS
 from sybline.api.consumer_reports import ConsumerInfo, ReportedConsumers, query_note, read_response, report_notes
 from sybline.api.consumers import POLLER_IDLE_S
 from sybline.api.polls import PollMemory
 from sybline.api.server import ApiServer
+from sybline.api.streams.consume import LEASE_MS
 from sybline.replication.raft.messages import NOTE_BYTES_MAX
 from sybline.state_machine.commands import Caller, Renew
 from sybline.v1 import queues_pb2 as pb

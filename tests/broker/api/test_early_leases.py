@@ -2,7 +2,7 @@
 
 from unittest.mock import Mock
 
-from sybline.api.early_leases import EarlyLeases
+from sybline.api.piggyback import EarlyLeases
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueRun
 
 

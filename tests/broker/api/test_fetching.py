@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from sybline import limits
-from sybline.api import fetching
 from sybline.api.convert import MessageIds
+from sybline.api.legacy import fetch as fetching
 from sybline.api.polls import is_yes, polled_note, question_note
 from sybline.errors import NoLeader
 from sybline.state_machine import versions

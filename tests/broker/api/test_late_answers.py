@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from sybline.api.late_answers import LateAnswers
+from sybline.api.piggyback import LateAnswers
 from sybline.state_machine.commands import AnyCommand, Caller, Settle, Tick
 from sybline.state_machine.replies import AnyReply, Done
 
@@ -44,7 +44,7 @@ async def test_answers_follow_the_next_command_of_another_caller() -> None:
 
 
 async def test_an_answer_without_company_enters_the_log_alone_and_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sybline.api.late_answers.WAIT_S", 0)
+    monkeypatch.setattr("sybline.api.piggyback.WAIT_S", 0)
     log = FakeLog()
     answers = LateAnswers(log)
     assert await answers.propose(ANSWER, deadline_s=5) == Done()

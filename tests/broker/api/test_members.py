@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.parts import CertificateInUse
+from sybline.api.context import CertificateInUse
 from sybline.errors import DeadlinePassed, NoLeader, NotProposed, OutcomeUnknown
 from sybline.membership.configuration import (
     AddLearner,

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.api.call import Call
 from sybline.api.error_texts import CallError
 from sybline.api.gate import Gate
-from sybline.api.publishing import Publishing
+from sybline.api.legacy.publish import Publishing
 from sybline.replication.pressure import Resource, Shortage
 from sybline.state_machine.commands import AssignRole, Enqueue, EnqueueRun
 from sybline.v1 import admin_pb2, admin_pb2_grpc, mq_pb2, streams_pb2, streams_pb2_grpc

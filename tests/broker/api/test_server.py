@@ -14,7 +14,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from sybline import limits
-from sybline.api import handlers, server
+from sybline.api import dispatch as handlers
+from sybline.api import server
 from sybline.api.server import OPTIONS, ApiServer
 from sybline.state_machine.commands import Enqueue
 from tests.support.api_server import Api, serving_api

@@ -9,7 +9,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from sybline import limits
 from sybline.api.error_texts import CallError
-from sybline.api.strangers import AwaitedRequests, Strangers
+from sybline.api.preauth import AwaitedRequests, Strangers
 from tests.support.api_server import Api, serving_api
 from tests.support.client import Client
 from tests.support.raw_grpc import unfinished_calls

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from sybline.cli.commands.member_commands import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import MemberClient
-from sybline.cli.member_commands import run_command
 from sybline.client.access import Access
 from tests.support.admin_cli import Run, Typed, parse
 from tests.support.api_server import Api

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from sybline.cli.bench_figures import Latencies
+from sybline.cli.bench.figures import Latencies
 from sybline.cli.main import main
 
 

@@ -10,8 +10,8 @@ from typing import IO, Any
 
 import pytest
 
-from sybline.cli import consuming
 from sybline.cli.client_command import NO_READER_STATUS
+from sybline.cli.commands import consuming
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
 from sybline.client.access import Access

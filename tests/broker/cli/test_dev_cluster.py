@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.dev_cluster import DevError, DevOptions, plan_cluster, warn_of_login
-from sybline.cli.fleet import MemberPlan
+from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_login
+from sybline.cli.dev.processes import MemberPlan
 from sybline.cli.main import main
 from sybline.config import load_settings
 from tests.support.ports import free_port

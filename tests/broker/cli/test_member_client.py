@@ -6,9 +6,9 @@ from pathlib import Path
 import grpc
 import pytest
 
+from sybline.cli.commands.member_commands import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, connected
-from sybline.cli.member_commands import run_command
 from sybline.client import connection
 from sybline.client.access import Access, Certificates
 from sybline.errors import (

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.api.parts import CertificateInUse
-from sybline.cli import member_client, member_commands
+from sybline.api.context import CertificateInUse
+from sybline.cli import member_client
+from sybline.cli.commands import member_commands
+from sybline.cli.commands.member_commands import explain_forced_removal, run_command
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CallFailed, CommandFailed
-from sybline.cli.member_commands import explain_forced_removal, run_command
 from sybline.client.access import Access
 from sybline.errors import (
     Behind,

@@ -14,10 +14,10 @@ from msgspec import structs
 from sybline import limits
 from sybline.cli import member_client
 from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
+from sybline.cli.commands.publishing import publish
 from sybline.cli.connection_arguments import load_access
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
-from sybline.cli.publishing import publish
 from sybline.client.access import Access
 from sybline.errors import NoLeader, OutcomeUnknown
 from tests.support.api_server import Api, serving_api

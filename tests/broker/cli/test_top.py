@@ -11,8 +11,8 @@ import pytest
 from rich.console import Console
 
 from sybline.cli.main import main
-from sybline.cli.top_figures import QUEUE_COLUMNS
-from sybline.cli.top_screen import lay_out
+from sybline.cli.top.figures import QUEUE_COLUMNS
+from sybline.cli.top.screen import lay_out
 from sybline.errors import NoLeader
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE

@@ -7,7 +7,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.api.consume_stream import LEASE_MS
+from sybline.api.streams.consume import LEASE_MS
 from sybline.client import consume_stream, consumer
 from tests.broker.client.relay import Relay
 from tests.support.api_server import Api

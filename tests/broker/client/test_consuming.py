@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import sybline
-from sybline.api.consume_stream import LEASE_MS
 from sybline.api.server import ApiServer
+from sybline.api.streams.consume import LEASE_MS
 from sybline.client import consumer, subscription
 from sybline.client import message as message_module
 from sybline.client.access import Access

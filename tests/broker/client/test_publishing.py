@@ -11,9 +11,9 @@ import pytest
 
 import sybline
 from sybline import limits
-from sybline.api import publish_stream
-from sybline.api.parts import ApiParts
+from sybline.api.context import ApiParts
 from sybline.api.server import ApiServer
+from sybline.api.streams import publish as publish_stream
 from sybline.client import publisher
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply

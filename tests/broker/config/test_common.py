@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.api.parts import SettingSource, WrongSetting
+from sybline.api.context import SettingSource, WrongSetting
 from sybline.config import check_tree, common
 from sybline.config.common import COMMON_KEYS, SettingsInForce, check_value
 from sybline.state_machine import versions

@@ -6,7 +6,7 @@ import pytest
 
 from sybline.config import KEYS, ConfigError, Loaded, load_settings
 from sybline.config.settings import show_setting, value_of
-from sybline.path_text import trim_path
+from sybline.util.text import trim_path
 
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
 AROUND = "\r\n"

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from sybline import limits
-from sybline.errors import DiskFull, FailStop, OutcomeUnknown, SyblineError
+from sybline.errors import DISK_ADVICE, DiskFull, FailStop, OutcomeUnknown, SyblineError
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
 from sybline.replication.pressure import Resource, Shortage
@@ -18,7 +18,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin
 from sybline.state_machine.replies import Done, Enqueued
 from sybline.storage import threads
-from sybline.storage.errors import DISK_ADVICE, CorruptData, DirectoryInUse
+from sybline.storage.errors import CorruptData, DirectoryInUse
 from sybline.storage.log.segment import with_allocation
 from tests.support.members import (
     DEADLINE_S,

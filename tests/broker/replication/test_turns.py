@@ -5,8 +5,8 @@ import asyncio
 import pytest
 import uvloop
 
-from sybline.fail_stop import FailStopEdge
 from sybline.replication.turns import Turns
+from sybline.util.fail_stop import FailStopEdge
 from tests.support.manual_clock import ManualClock
 
 

@@ -9,10 +9,10 @@ from collections.abc import Callable
 import pytest
 
 from sybline.clock import SystemClock
-from sybline.fail_stop import FailStopEdge
 from sybline.storage import threads
 from sybline.storage.journal import Entry, Journal
 from sybline.storage.threads import StorageThreads, Worker
+from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.disk import SimulatedDisk, SimulatedFile
 from tests.support.journal_model import journal_on, send_image
 from tests.support.paged_bytes import finish_install, save_state

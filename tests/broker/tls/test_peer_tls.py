@@ -14,7 +14,6 @@ from structlog.testing import capture_logs
 
 from sybline.clock import SystemClock
 from sybline.errors import Unreachable
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import Introduction, Refusal
 from sybline.replication.counters import Counters
 from sybline.replication.peers import transport as transport_module
@@ -23,6 +22,7 @@ from sybline.storage.identity import Identity
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
+from sybline.util.fail_stop import FailStopEdge
 from tests.support.certificates import CLUSTER, IDENTITY, Authority, Pair, client_context, write_material
 from tests.support.connections import dialled, dialled_often, wait_for_slow_peers
 from tests.support.members import DEADLINE_S, until

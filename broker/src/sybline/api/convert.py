@@ -15,8 +15,8 @@ from sybline.api.error_texts import CallError, Word
 from sybline.api.validation import check_batch_keys, check_message, invalid
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.state_machine.commands import EnqueueRun, PositionRange
+from sybline.util.binary import encode_varint
 from sybline.v1 import mq_pb2
-from sybline.varint import encode_varint
 
 _TAG_BYTES: Final = 8
 _POSITION = struct.Struct(">Q")

@@ -9,15 +9,15 @@ import structlog
 
 from sybline import limits
 from sybline.api.call import Call
+from sybline.api.context import ApiParts
 from sybline.api.error_texts import CallError, refuse
-from sybline.api.parts import ApiParts
 from sybline.api.refusals import invalid_login, no_users_yet
 from sybline.auth.password_hash_text import write_pepper_id
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read import Credential
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 log = structlog.get_logger(__name__)
 

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from sybline.api.audit import note_change
 from sybline.api.call import Call, HttpContext
+from sybline.api.context import ApiParts
 from sybline.api.error_texts import no_session, refuse
-from sybline.api.parts import ApiParts
 from sybline.api.password_callers import PasswordCallers
 from sybline.api.refusals import refusal
 from sybline.state_machine.actions import Action

@@ -17,15 +17,15 @@ from weakref import WeakValueDictionary
 
 from sybline import limits
 from sybline.api.call import Call
+from sybline.api.context import ApiParts
 from sybline.api.credentials import Credentials
 from sybline.api.error_texts import CallError, refuse
-from sybline.api.parts import ApiParts
 from sybline.api.validation import check_credentials
 from sybline.state_machine.accounts.outside import SINCE_VERSION
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.read import Credential
+from sybline.util.text import trim
 from sybline.v1 import mq_pb2
-from sybline.white_space import trim
 
 WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
 

@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from sybline import limits
 from sybline.addresses import join_address
-from sybline.api.admin_service import (
+from sybline.api.admin.service import (
     ACCOUNTS_SERVICE_NAME,
     ADMIN_SERVICE_NAME,
     QUEUES_SERVICE_NAME,
@@ -22,19 +22,18 @@ from sybline.api.admin_service import (
 )
 from sybline.api.bodies import BodyReader
 from sybline.api.call import Context
+from sybline.api.context import ApiParts
 from sybline.api.convert import MessageIds
+from sybline.api.dispatch import Edge
 from sybline.api.error_texts import CallError
 from sybline.api.gate import Gate
-from sybline.api.handlers import Edge
 from sybline.api.health import HealthService
-from sybline.api.long_calls import LongCalls
-from sybline.api.parts import ApiParts
-from sybline.api.service import SERVICE_NAME, build_mq_service
-from sybline.api.strangers import OpenServices
-from sybline.api.streams_service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
-from sybline.fail_stop import Die, end_process
-from sybline.process_files import open_files_max
-from sybline.supervise import supervise
+from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
+from sybline.api.preauth import OpenServices
+from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
+from sybline.api.waiters import LongCalls
+from sybline.util.fail_stop import Die, end_process, supervise
+from sybline.util.process import open_files_max
 
 _HEALTH_NAME: Final = "grpc.health.v1.Health"
 _SERVICES: Final = (

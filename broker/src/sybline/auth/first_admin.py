@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from sybline import limits
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 _PASSWORD_RANDOM_BYTES: Final = 24  # 32 characters that need no quoting anywhere
 _TEMPORARY_RANDOM_BYTES: Final = 8

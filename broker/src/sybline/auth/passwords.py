@@ -23,8 +23,8 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.errors import HashingOverloaded, NotProposed
-from sybline.operating_system import IS_LINUX
 from sybline.state_machine.commands import PasswordHash
+from sybline.util.operating_system import IS_LINUX
 
 T = TypeVar("T")
 SCHEME: Final = "scrypt"

@@ -15,7 +15,7 @@ from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.parsers import add_command
 from sybline.cli.results import OUTPUTS, Shown, add_output_arguments, describe_stop, show_result
 from sybline.client.access import Access
-from sybline.invisible_text import escape_controls
+from sybline.util.text import escape_controls
 
 if TYPE_CHECKING:
     from sybline.cli.member_client import MemberClient

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Final
 
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 _DAY_S: Final = 86_400
 _DIGITS_MAX: Final = 20

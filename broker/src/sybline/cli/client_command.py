@@ -10,7 +10,7 @@ from sybline.cli.argument_values import seconds
 from sybline.cli.connection_arguments import NoCredentials, add_connection_arguments, load_access
 from sybline.cli.profiles import BadProfile
 from sybline.client.access import Access
-from sybline.invisible_text import escape_controls
+from sybline.util.text import escape_controls
 
 WRONG_ARGUMENTS_STATUS: Final = 2
 INTERRUPTED_STATUS: Final = 130

@@ -19,8 +19,7 @@ from sybline.cli.profiles import (
     read_profile,
 )
 from sybline.client.access import Access, Certificates, load_certificates
-from sybline.path_text import trim_path
-from sybline.white_space import trim
+from sybline.util.text import trim, trim_path
 
 PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - names, not secrets; SYBLINE_… are settings of members
 TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name as well

@@ -13,13 +13,14 @@ import sys
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from sybline.cli import (
-    bench,
+from sybline.cli.argument_values import hide_secrets, parse_text
+from sybline.cli.bench import command as bench
+from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
+from sybline.cli.commands import (
     completion,
     config_check,
     console,
     definitions,
-    dev,
     healthcheck,
     log_files,
     login,
@@ -31,14 +32,12 @@ from sybline.cli import (
     serve,
     settings,
     tls,
-    top,
     users,
     version,
 )
-from sybline.cli.argument_values import hide_secrets, parse_text
-from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
-from sybline.invisible_text import escape_controls
-from sybline.white_space import trim
+from sybline.cli.dev import command as dev
+from sybline.cli.top import command as top
+from sybline.util.text import escape_controls, trim
 
 _COMMANDS = (
     serve,

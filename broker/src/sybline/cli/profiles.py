@@ -17,7 +17,7 @@ from typing import Final
 
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 PROFILE_VARIABLE: Final = "SYB_PROFILE"
 DEFAULT_PROFILE: Final = "default"

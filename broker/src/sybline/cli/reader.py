@@ -13,7 +13,7 @@ import struct
 import termios
 from typing import Final
 
-from sybline.operating_system import IS_LINUX
+from sybline.util.operating_system import IS_LINUX
 
 _SPINS: Final = 50  # a reader that waits for its input takes a body within microseconds …
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.001, 0.05  # … and a slower one is checked less and less often

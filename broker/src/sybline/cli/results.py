@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.argument_values import seconds
-from sybline.invisible_text import CONTROLS, escape_controls
+from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -6,8 +6,7 @@ import sys
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from sybline.path_text import trim_path
-from sybline.white_space import trim
+from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:  # parsing `--help` needs none of it
     from sybline.config import Loaded

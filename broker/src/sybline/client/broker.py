@@ -27,8 +27,8 @@ from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout
+from sybline.util.text import trim
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
-from sybline.white_space import trim
 
 URL_VARIABLE: Final = "SYBLINE_URL"
 _PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret

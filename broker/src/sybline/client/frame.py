@@ -8,7 +8,7 @@ from typing import Final
 
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
-from sybline.large_field import LargeField
+from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
 MESSAGE_COST: Final = 16

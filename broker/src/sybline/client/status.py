@@ -9,7 +9,7 @@ from typing import Final
 import grpc
 
 from sybline.client.errors import read_reason
-from sybline.pause import Pause
+from sybline.util.tasks import Pause
 
 IDLE_PROBE_S: Final = 10.0  # between two probes while no other response arrives
 RETRY_PROBE_S: Final = 1.0  # between two probes while the cluster is unreachable

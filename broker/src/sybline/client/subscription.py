@@ -21,7 +21,7 @@ from sybline.client.message import Message
 from sybline.client.streams import converse
 from sybline.client.supply import Supply
 from sybline.client.timeouts import wait_limit_s
-from sybline.large_field import LargeField
+from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
 _PATH: Final = "/sybline.v1.Streams/Consume"

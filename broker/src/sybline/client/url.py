@@ -6,7 +6,7 @@ from typing import Final
 from urllib.parse import unquote
 
 from sybline.addresses import parse_member_address
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 # `urlsplit` rejects several IPv6 hosts, and its errors quote the password.
 _URL: Final = re.compile(r"sybline://(?:(?P<login>[^/?#]*)@)?(?P<hosts>[^/?#@]+)/*", re.IGNORECASE)

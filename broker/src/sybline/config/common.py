@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 from pydantic import ValidationError
 
-from sybline.api.parts import CommonSetting, SettingSource, WrongSetting
+from sybline.api.context import CommonSetting, SettingSource, WrongSetting
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.state_machine.common_settings import CommonSettings

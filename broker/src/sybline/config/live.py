@@ -17,8 +17,8 @@ from sybline.config.problems import ConfigError
 from sybline.config.rules import check_together
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.config.sources import ALTERNATIVES
-from sybline.pause import Pause
-from sybline.watched_files import BadContent, WatchedFiles
+from sybline.util.tasks import Pause
+from sybline.util.watched_files import BadContent, WatchedFiles
 
 log = structlog.get_logger(__name__)
 

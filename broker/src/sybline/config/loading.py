@@ -35,8 +35,7 @@ from sybline.config.sources import (
 )
 from sybline.config.stored_paths import DATA_KEY, choose_paths
 from sybline.config.values import SECRET_FILE_BYTES_MAX, read_secret_text
-from sybline.path_text import trim_path
-from sybline.white_space import trim
+from sybline.util.text import trim, trim_path
 
 # Replacements for wrong values, so that the other keys can be checked. Rules about the wrong keys are left out.
 _STAND_INS: Final[Mapping[str, str | Mapping[str, str]]] = {

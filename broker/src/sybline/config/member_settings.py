@@ -9,13 +9,13 @@ from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.problems import ConfigError
 from sybline.config.settings import LimitsSection, Settings
-from sybline.process_memory import usable_bytes
 from sybline.replication.member import MemberSettings
 from sybline.replication.pressure import Marks
 from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
-from sybline.white_space import trim
+from sybline.util.process import usable_bytes
+from sybline.util.text import trim
 
 if TYPE_CHECKING:
     from sybline.tls.peers import PeerTls

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.config.problems import not_allowed, show
 from sybline.config.settings import KEYS
 from sybline.config.sources import ALTERNATIVES, Given, Reading, is_service_link
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 # The first name that is set wins.
 ALIASES: Final[tuple[tuple[str, str], ...]] = (

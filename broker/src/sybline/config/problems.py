@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sybline import limits
-from sybline.watched_files import BadContent
+from sybline.util.watched_files import BadContent
 
 if TYPE_CHECKING:
     from sybline.config.settings import Settings

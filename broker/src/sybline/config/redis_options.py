@@ -13,10 +13,10 @@ from sybline import limits
 from sybline.auth.session_store import SessionStore, StoreOptions, tls_context
 from sybline.config.settings import RedisSection, Settings, value_of, with_values
 from sybline.config.values import read_secret_text, split_redis_address
-from sybline.pause import Pause
 from sybline.tls.files import BadMaterial, read_file
-from sybline.watched_files import BadContent, WatchedFiles
-from sybline.white_space import trim
+from sybline.util.tasks import Pause
+from sybline.util.text import trim
+from sybline.util.watched_files import BadContent, WatchedFiles
 
 log = structlog.get_logger(__name__)
 

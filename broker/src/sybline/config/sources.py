@@ -16,8 +16,7 @@ from sybline.config.problems import ConfigError, show, unknown
 from sybline.config.settings import KEYS, PREFIX, SECTIONS
 from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
 from sybline.documents.yaml_reader import read_json_or_yaml
-from sybline.invisible_text import explain_space
-from sybline.white_space import trim
+from sybline.util.text import explain_space, trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
 _CLIENT_VARIABLE: Final = "SYBLINE_URL"  # where programs find the cluster: no setting of a member

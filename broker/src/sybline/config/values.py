@@ -13,7 +13,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, StringCo
 
 from sybline import limits
 from sybline.addresses import check_host_name, check_ipv6, split_address
-from sybline.white_space import trim
+from sybline.util.text import trim
 
 LIVE: Final = "live"  # beside a kind of value: a change comes into force while the member runs
 COMMON: Final = "common"  # beside a kind of value: the same on all members (ADR-0012)

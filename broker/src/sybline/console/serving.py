@@ -8,12 +8,12 @@ from typing import Final
 import uvicorn
 
 from sybline import limits
-from sybline.acceptor import listen
 from sybline.addresses import host_and_port
 from sybline.client.access import Access
 from sybline.clock import Clock, SystemClock
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
+from sybline.util.acceptor import listen
 
 _BACKLOG: Final = 128
 _STOP_S: Final = 2  # for answers under way

@@ -13,8 +13,7 @@ from sybline import limits
 from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
-from sybline.invisible_text import escape_controls, explain_space
-from sybline.white_space import trim
+from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
 FILE_VALUES_MAX: Final = 400_000  # enough for as many queues, bindings and users as a cluster may have
@@ -235,7 +234,7 @@ def _decode_password(file: str, raw: bytes) -> str:
 
 def _read_settings(section: _Entry) -> dict[str, str]:
     """Return settings with their values as the cluster stores them. Null is "none"."""
-    from sybline.api.parts import WrongSetting
+    from sybline.api.context import WrongSetting
     from sybline.config.common import COMMON_KEYS, check_value
 
     section.as_fields(sorted(COMMON_KEYS))

@@ -11,14 +11,14 @@ from dataclasses import replace
 from typing import Final
 
 from sybline import limits
-from sybline.api.admin_service import build_admin_services
+from sybline.api.admin.service import build_admin_services
 from sybline.api.bodies import BodyReader
+from sybline.api.context import CommonSetting, SettingSource
 from sybline.api.convert import MessageIds
+from sybline.api.dispatch import Edge
 from sybline.api.error_texts import CallError
 from sybline.api.gate import Gate
-from sybline.api.handlers import Edge
-from sybline.api.lone_parts import FixedSettings, build_lone_parts
-from sybline.api.parts import CommonSetting, SettingSource
+from sybline.api.in_memory import FixedSettings, build_lone_parts
 from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer

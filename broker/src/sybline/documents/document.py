@@ -5,7 +5,7 @@ from codecs import BOM_UTF8
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from sybline.invisible_text import explain_encoding
+from sybline.util.text import explain_encoding
 
 DEPTH_MAX: Final = 64  # levels of nesting
 VALUES_MAX: Final = 100_000  # by default. A parsed value takes up to 200 bytes, however short its text is

@@ -23,7 +23,7 @@ from sybline.documents.document import (
     decode_text,
     quote_key,
 )
-from sybline.invisible_text import explain_space
+from sybline.util.text import explain_space
 
 _NUMBER_CHARACTERS_MAX: Final = 400  # the largest float has 309 digits
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))

@@ -22,7 +22,7 @@ from sybline.documents.document import (
     quote_key,
 )
 from sybline.documents.json_reader import read_json
-from sybline.invisible_text import explain_space_near
+from sybline.util.text import explain_space_near
 
 _ALIASED_CHARACTERS_MAX: Final = 16 * 1024 * 1024  # of all the text that aliases repeat
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})

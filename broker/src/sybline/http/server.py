@@ -24,9 +24,8 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from sybline import limits
-from sybline.acceptor import Acceptor, listen
-from sybline.fail_stop import Die, end_process
-from sybline.supervise import supervise
+from sybline.util.acceptor import Acceptor, listen
+from sybline.util.fail_stop import Die, end_process, supervise
 
 log = structlog.get_logger(__name__)
 

@@ -14,7 +14,6 @@ import structlog
 from sybline import limits
 from sybline.clock import Clock
 from sybline.errors import REMOVED, NoLeader, Unreachable
-from sybline.fail_stop import Die, FailStopEdge, end_process
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
 from sybline.replication.calls.machine_state import check_stored_state
 from sybline.replication.counters import Counters, Observer, StorageUse
@@ -37,6 +36,7 @@ from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.versions import needed_by
 from sybline.storage.data_directory import is_initialised
 from sybline.storage.journal import COMMAND, Entry, Journal
+from sybline.util.fail_stop import Die, FailStopEdge, end_process
 
 __all__ = ["Member", "MemberSettings"]
 

@@ -15,9 +15,8 @@ from typing import Final, TypeVar
 import structlog
 
 from sybline import limits
-from sybline.process_files import open_files, open_files_max
-from sybline.process_memory import give_back_memory, resident_bytes
 from sybline.replication.pressure import Marks, Pressure, Resource
+from sybline.util.process import give_back_memory, open_files, open_files_max, resident_bytes
 
 log = structlog.get_logger(__name__)
 

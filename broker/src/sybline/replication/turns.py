@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.fail_stop import FailStopEdge
+from sybline.util.fail_stop import FailStopEdge
 
 EARLIER_S = 0.001  # a timer is set again only if it would ring this much too late
 

@@ -9,7 +9,6 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from sybline.columns import column_bytes, column_from
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
@@ -21,6 +20,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing import Routing
 from sybline.state_machine.state import State
 from sybline.state_machine.versions import Stored
+from sybline.util.binary import column_bytes, column_from
 
 # Programs of the first release read FORMAT_OF_FIRST only. They drop fields that they do not know, so a state that has
 # grown says by its format that it is not for them.

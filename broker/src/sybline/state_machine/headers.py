@@ -9,8 +9,8 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from sybline.columns import NUMBERS, column_bytes, column_from
 from sybline.state_machine.versions import Stored
+from sybline.util.binary import NUMBERS, column_bytes, column_from
 
 
 class HeaderColumns(Stored, frozen=True):

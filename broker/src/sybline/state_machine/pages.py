@@ -13,7 +13,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from sybline.columns import column_bytes, column_from
+from sybline.util.binary import column_bytes, column_from
 
 NUMBERS: Final = "Q"
 _PAGE_COST_BYTES: Final = 4096

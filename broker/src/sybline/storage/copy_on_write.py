@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from sybline.operating_system import IS_LINUX
+from sybline.util.operating_system import IS_LINUX
 
 # ioctls of linux/fs.h. Their numbers contain the size of a long, although the flags are an int.
 _FLAGS: Final = struct.Struct("i")

@@ -7,8 +7,6 @@ REJOIN_ADVICE = (
     "directory; never empty the directory of a member that stays, it would forget its votes."
 )
 
-DISK_ADVICE = "Check the disk and its file system, then start this member again."
-
 
 class CorruptData(Exception):
     """Stored data is damaged or incomplete. The member must stop, or must not start (C-7, C-8)."""

@@ -15,9 +15,9 @@ from typing import Protocol
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.operating_system import allocate, sync_data
 from sybline.storage import copy_on_write
 from sybline.storage.errors import CorruptData, DirectoryInUse, check_format_version
+from sybline.util.operating_system import allocate, sync_data
 
 BUFFERS_PER_WRITE = 1024  # the most that Linux takes in one call (IOV_MAX)
 # A full disk is the only error after which a member may go on.

@@ -19,9 +19,9 @@ from typing import Final
 from sybline import limits
 from sybline.clock import Clock
 from sybline.errors import FailStop
-from sybline.fail_stop import FailStopEdge
 from sybline.storage.journal import Journal
 from sybline.storage.log.segment_reader import Span, cost_bytes
+from sybline.util.fail_stop import FailStopEdge
 
 QUICK_S: Final = 0.001  # the loop waits so long for a quick disk
 

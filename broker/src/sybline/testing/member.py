@@ -7,16 +7,16 @@ from typing import Any, Final, NoReturn, cast
 import grpc
 
 from sybline import limits
-from sybline.api.admin_service import build_admin_services
+from sybline.api.admin.service import build_admin_services
 from sybline.api.bodies import BodyReader
+from sybline.api.context import WrongSetting
 from sybline.api.convert import MessageIds
+from sybline.api.dispatch import Edge
 from sybline.api.gate import Gate
-from sybline.api.handlers import Edge
-from sybline.api.lone_parts import FOREVER_MS, FixedSettings, build_lone_parts
-from sybline.api.long_calls import LongCalls
-from sybline.api.parts import WrongSetting
-from sybline.api.service import build_mq_service
-from sybline.api.streams_service import StreamsService
+from sybline.api.in_memory import FOREVER_MS, FixedSettings, build_lone_parts
+from sybline.api.legacy.service import build_mq_service
+from sybline.api.streams.service import StreamsService
+from sybline.api.waiters import LongCalls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.client.calls import Call, Channel

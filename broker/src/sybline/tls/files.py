@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from sybline import limits
-from sybline.watched_files import BadContent
+from sybline.util.watched_files import BadContent
 
 CA_NAME: Final = "ca-cert.pem"  # the names of earlier versions (wire contract §13)
 CERTIFICATE_NAME: Final = "cert.pem"

@@ -8,14 +8,13 @@ from typing import Literal
 import grpc
 
 from sybline.clock import Clock
-from sybline.fail_stop import Die
-from sybline.pause import Pause
-from sybline.supervise import supervise
 from sybline.tls.files import Refusals, TlsFiles
 from sybline.tls.grpc_credentials import server_credentials
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
+from sybline.util.fail_stop import Die
+from sybline.util.tasks import Pause, supervise
 
 ClientAuth = Literal["required", "optional", "none"]
 

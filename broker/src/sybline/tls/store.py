@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.tls.files import Pem, TlsFiles, read_files
 from sybline.tls.material import Material, Usage, build_material
-from sybline.watched_files import BadContent, WatchedFiles
+from sybline.util.watched_files import BadContent, WatchedFiles
 
 log = structlog.get_logger(__name__)
 

@@ -14,7 +14,7 @@ from datetime import datetime
 from typing import Final
 
 from sybline.addresses import join_address
-from sybline.white_space import trim
+from sybline.util.text import trim
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import BrokerAdmin, Credentials
 from sybline_operator.cluster.claims import read_claims, recorded

@@ -7,7 +7,7 @@ import yaml
 
 from sybline.config import KEYS, ConfigError, check_tree
 from sybline.limits import DRAIN_S_DEFAULT
-from sybline.white_space import trim
+from sybline.util.text import trim
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.common import Wanted, metadata

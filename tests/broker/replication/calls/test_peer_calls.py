@@ -8,7 +8,6 @@ import pytest
 
 from sybline import limits
 from sybline.errors import DiskFull, Overloaded
-from sybline.fail_stop import FailStopEdge
 from sybline.replication.calls.administration import LeaderCalls
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.leader_route import Intake, LeaderRoute
@@ -36,6 +35,7 @@ from sybline.replication.raft.messages import (
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.replies import Done
 from sybline.storage.log.records import COMMAND, Entry
+from sybline.util.fail_stop import FailStopEdge
 from tests.support.recorder import Recorder
 
 MEMBER, PEER, ORIGIN = 1, 2, 77

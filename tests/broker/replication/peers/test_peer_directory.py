@@ -2,9 +2,9 @@
 
 import pytest
 
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import Refusal, RefusalKind
 from sybline.replication.peers.peer_directory import PeerDirectory
+from sybline.util.fail_stop import FailStopEdge
 from tests.support.node_table import Table, formed
 
 REMOVED = Refusal(RefusalKind.REMOVED, "no member any more")

@@ -14,7 +14,6 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.addresses import host_and_port
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import Introduction, Refusal, RefusalKind
 from sybline.replication.counters import Counters
 from sybline.replication.peers import rare_warnings
@@ -24,6 +23,7 @@ from sybline.replication.peers.peer_connection import PeerConnection
 from sybline.replication.peers.transport import Link, PeerTransport, TransportSettings
 from sybline.replication.raft.messages import BadFrame
 from sybline.storage.identity import Identity
+from sybline.util.fail_stop import FailStopEdge
 from tests.support.connections import NEVER_S, dialled, dialled_often, wait_for_slow_peers
 from tests.support.members import DEADLINE_S, until
 from tests.support.ports import free_port

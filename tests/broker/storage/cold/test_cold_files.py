@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from sybline import limits
-from sybline.columns import KEYS, NUMBERS
 from sybline.errors import FailStop
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointDistance
@@ -21,6 +20,7 @@ from sybline.storage.cold.cold_file import Needs
 from sybline.storage.cold.cold_store import JOIN_FILES
 from sybline.storage.cold.rewrite import Rewrite
 from sybline.storage.journal import CorruptData, Journal, JournalOptions
+from sybline.util.binary import KEYS, NUMBERS
 from tests.simulation.disk import Faults, SimulatedDisk, SimulatedFile
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import LoneBroker

@@ -15,13 +15,13 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.errors import NoLeader, NotProposed, OutcomeUnknown
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.configuration import ChangeReason, ChangeRefused, Configuration, MemberChange, Remove
 from sybline.replication.calls.leader_route import LeaderRoute, Wire, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import BadFrame, LeaderAnswer, LeaderCall
 from sybline.replication.raft.node import RaftNode
+from sybline.util.fail_stop import FailStopEdge
 
 T = TypeVar("T")
 

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from functools import partial
 
 from sybline import limits
-from sybline.fail_stop import FailStopEdge
 from sybline.replication.calls.administration import Administration, LeaderCalls
 from sybline.replication.calls.codec import UnknownFormat
 from sybline.replication.calls.leader_route import Intake, LeaderRoute, Wire, overload_of, send_message
@@ -29,6 +28,7 @@ from sybline.replication.raft.messages import (
     decode,
 )
 from sybline.replication.raft.node import RaftNode
+from sybline.util.fail_stop import FailStopEdge
 
 
 def _short_of(report: ShortageReport) -> frozenset[Resource]:

@@ -15,10 +15,10 @@ from typing import Any, Protocol, cast
 from sybline import limits
 from sybline.addresses import join_address
 from sybline.errors import Unreachable
-from sybline.joining import join_small
 from sybline.membership.admission import Introduction
 from sybline.replication.peers.handshake import HANDSHAKE_FRAME_BYTES_MAX, Handshake, HandshakeKind, HandshakeRefused
 from sybline.replication.raft.messages import BadFrame
+from sybline.util.binary import join_small
 
 
 class PeerSecurity(Protocol):

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 import structlog
 
 from sybline.errors import FailStop
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import AdmissionFacts, Introduction, Refusal, RefusalKind, judge
 from sybline.membership.configuration import MemberInfo
 from sybline.replication.interface import Membership, MemberView
@@ -17,6 +16,7 @@ from sybline.replication.peers.transport import Link
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine import versions
 from sybline.storage.journal import Journal
+from sybline.util.fail_stop import FailStopEdge
 
 log = structlog.get_logger(__name__)
 

@@ -23,10 +23,8 @@ from typing import Protocol
 import structlog
 
 from sybline import limits
-from sybline.acceptor import Acceptor, listen
 from sybline.addresses import host_and_port
 from sybline.errors import Unreachable
-from sybline.fail_stop import FailStopEdge
 from sybline.membership.admission import Introduction, Refusal
 from sybline.replication.counters import Counters
 from sybline.replication.peers.handshake import NONCE_BYTES, Handshake, HandshakeRefused, Side, ToldRefused
@@ -39,6 +37,8 @@ from sybline.replication.peers.peer_connection import (
 )
 from sybline.replication.peers.rare_warnings import RareWarnings
 from sybline.storage.identity import Identity
+from sybline.util.acceptor import Acceptor, listen
+from sybline.util.fail_stop import FailStopEdge
 
 log = structlog.get_logger(__name__)
 

@@ -9,11 +9,11 @@ from array import array
 from typing import Final
 
 from sybline import limits
-from sybline.columns import KEYS, NUMBERS
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.storage.cold.cold_file import ColdFile, Needs
 from sybline.storage.cold.cold_store import RECORD_COST_BYTES, ColdStore
+from sybline.util.binary import KEYS, NUMBERS
 
 SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some milliseconds
 SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; the pause is at least so many times as long

@@ -13,9 +13,9 @@ from typing import ClassVar, Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.columns import KEYS, column_bytes, column_from
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.util.binary import KEYS, column_bytes, column_from
 
 USE_GRAIN_MS: Final = 1_000  # a busy session is noted so often
 _STALE_DUES: Final = 1024

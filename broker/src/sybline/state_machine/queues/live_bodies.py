@@ -10,12 +10,12 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from sybline.columns import KEYS, NUMBERS
 from sybline.state_machine.queues.pieces import Pieces
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
+from sybline.util.binary import KEYS, NUMBERS
 
 _RUNS_EACH_MIN: Final = 16  # of each list of a queue, even if the lists before have used up `runs_max`
 _Row = tuple[int, int, int]  # position, messages, bytes of each body

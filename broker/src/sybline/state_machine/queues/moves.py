@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
 
-from sybline.columns import KEYS, column_bytes, column_from
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.versions import Stored
+from sybline.util.binary import KEYS, column_bytes, column_from
 
 CHUNK_RECORDS: Final = 1024
 CHUNK_PAIRS: Final = 1024

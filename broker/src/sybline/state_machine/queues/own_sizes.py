@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import msgpack
 
-from sybline.columns import NUMBERS, column_bytes, column_from
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.util.binary import NUMBERS, column_bytes, column_from
 
 _RUNS_PER_PAGE: Final = 64
 _decoder = msgpack.Decoder(list[tuple[int, bytes]])

@@ -13,9 +13,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from sybline.columns import KEYS, NUMBERS, column_bytes, column_from
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_PIECES: Final = 1024
 _SPARE_HISTORIES: Final = 32  # histories without a piece, kept until there are more

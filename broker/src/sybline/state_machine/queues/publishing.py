@@ -10,7 +10,6 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.columns import NUMBERS, column_from
 from sybline.state_machine.access import authenticate, authorise, forbidden, may_produce
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun
@@ -19,6 +18,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRefused, PartlyEnqueued, Reason, Refused
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.state import State
+from sybline.util.binary import NUMBERS, column_from
 
 _KEYS_NAMED_MAX = 10
 _ALL: Final = MappingProxyType[int, int]({})

@@ -14,7 +14,6 @@ from typing import ClassVar, TypeAlias
 from msgspec import Struct, msgpack, structs
 
 from sybline import limits
-from sybline.columns import column_from
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.moves import MoveRecords
@@ -24,6 +23,7 @@ from sybline.state_machine.queues.pieces import Piece, Pieces
 from sybline.state_machine.queues.runs import Runs, RunsPages
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.util.binary import column_from
 
 _SECOND_MAX = (1 << 32) - 1
 _PageNumbers: TypeAlias = bytes  # a column

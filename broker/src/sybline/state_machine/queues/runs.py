@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.columns import KEYS, NUMBERS, column_bytes, column_from
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.versions import Stored
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_RUNS: Final = 1024
 _COUNT_MAX: Final = (1 << 32) - 1  # of a 32-bit column

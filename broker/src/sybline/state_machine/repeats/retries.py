@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.columns import KEYS, column_bytes, column_from
 from sybline.state_machine.pages import Table
 from sybline.state_machine.repeats.memory import Memory
 from sybline.state_machine.versions import Stored
+from sybline.util.binary import KEYS, column_bytes, column_from
 
 _SETTLEMENT_BITS: Final = 2
 _POSITION_BITS = 64

@@ -15,12 +15,12 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.columns import KEYS, NUMBERS, column_bytes, column_from
 from sybline.storage.errors import CorruptData, check_format_version
 from sybline.storage.files import File, Files, replace_file
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import ENTRY, PACKED, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, Segment, parse_segment_name, segment_name
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 MAGIC: Final = b"SYBLCOLD"
 SIDECAR_MAGIC: Final = b"SYBLINDX"

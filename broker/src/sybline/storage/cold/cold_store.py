@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Final
 
 from sybline import limits
-from sybline.columns import KEYS, NUMBERS
 from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs, verify_records
 from sybline.storage.cold.rewrite import Rewrite, Thin, write_sidecar_if_room
 from sybline.storage.files import Files
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.segment import Segment
+from sybline.util.binary import KEYS, NUMBERS
 
 NO_END: Final = (1 << 64) - 1
 SegmentRanges = tuple[tuple[int, int], ...]

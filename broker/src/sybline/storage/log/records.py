@@ -22,8 +22,8 @@ import zstandard
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
-from sybline.joining import join_small
 from sybline.storage.files import File
+from sybline.util.binary import join_small
 
 LEVEL: Final = 3
 PACKED_BYTES_MIN: Final = 256  # a smaller payload repeats too little

@@ -1,0 +1,250 @@
+"""The methods of sybline.v1.Accounts. Those that the first API has, too, are carried out by the same code."""
+
+from typing import Final
+
+from sybline.api.admin.paging import cut_page
+from sybline.api.audit import note_password_hashes
+from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.convert import read_session_id
+from sybline.api.error_texts import Word, build_text, no_session, refuse
+from sybline.api.gate import Gate, require_token
+from sybline.api.legacy.accounts import AccountMethods
+from sybline.api.refusals import refusal, unknown_user_named
+from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
+from sybline.auth.password_hash_text import write_password_hash
+from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
+from sybline.state_machine.accounts.listing import ListedSession
+from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import DeleteRole, EndSessions, Permission, RenewSession, ReplaceRole
+from sybline.state_machine.replies import Moved, Reason, Refused, SessionOpened
+from sybline.v1 import accounts_pb2 as pb
+from sybline.v1 import mq_pb2
+
+_ACTIONS: Final = {action.value: action for action in Action}
+
+
+class AccountAdministration:
+    """The methods of the service."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, accounts: AccountMethods) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._token_ms = parts.settings.token_ms
+        self._stored = parts.stored_sessions
+        self._cluster_id = parts.cluster_id
+        self._gate = gate
+        self._accounts = accounts
+
+    # --- the caller ---
+    async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> bytes:
+        """Return the caller's name, roles and rights, and the end of its token."""
+        await self._gate.catch_up(call)
+        machine, caller = self._machine(), call.caller
+        roles = machine.roles_of(caller.user)
+        if roles is None:
+            raise no_session()
+        return pb.WhoAmIResponse(
+            username=caller.user,
+            roles=roles,
+            rights=map(_show_right, machine.permissions_of(caller.user)),
+            token_ends_in_ms=self._left_ms(await self._gate.token_until_ms(call)),
+            session=caller.consumer.hex(),
+            cluster_id=self._cluster_id,
+        ).SerializeToString()
+
+    async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
+        """Let the token of the call last as long as a new one (S-12)."""
+        if self._stored is not None and is_outside(call.caller.consumer):
+            until_ms = await self._stored.renew(require_token(call), self._token_ms())
+            return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(until_ms)).SerializeToString()
+        reply = await self._gate.carry_out(call, RenewSession(call.caller, require_token(call), self._token_ms()))
+        assert isinstance(reply, SessionOpened)
+        return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(reply.expires_ms)).SerializeToString()
+
+    async def check_access(self, call: Call, request: pb.CheckAccessRequest) -> bytes:
+        """Return whether a user may do something, and why not."""
+        user = request.username or call.caller.user
+        check_user_name(user)
+        action = _ACTIONS.get(request.action)
+        if action is None:
+            raise invalid("action", "there is no action {}; a role document names them", request.action)
+        await self._admit_about(call, user, Action.LIST_ACCOUNTS)
+        machine = self._machine()
+        if machine.roles_of(user) is None:
+            raise unknown_user_named(user)
+        denial = machine.explain(user, action, request.entity)
+        if denial is None:
+            text = build_text("user {} may do it", user)
+        elif denial.queue:
+            text = build_text(
+                "the access list of queue {} does not name user {}, nor one of its roles", denial.queue, user
+            )
+        else:
+            text = build_text("the roles of user {} do not allow {}", user, Word(action))
+        return pb.CheckAccessResponse(allowed=denial is None, text=text).SerializeToString()
+
+    # --- users ---
+    async def list_users(self, call: Call, request: pb.ListUsersRequest) -> bytes:
+        """Return a page of the users, with their password hashes for callers with the role ROOT.
+
+        A hash lets its reader try out passwords without the throttle, also those of ROOT.
+        """
+        await self._admit_listing(call)
+        if request.password_hashes and ROOT not in (self._machine().roles_of(call.caller.user) or ()):
+            text = "password hashes are only for users with the role ROOT"
+            raise refuse("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
+        users = {user.name: user for user in self._machine().users() if user.name.startswith(request.prefix)}
+        page, following = cut_page(sorted(users), request.page_size, request.page_token)
+        shown = [pb.User(name=name, roles=users[name].roles, sessions=users[name].sessions) for name in page]
+        if request.password_hashes:
+            for user in shown:
+                credential = self._machine().credential(user.name)
+                assert credential is not None, "no command was applied since the users were listed"
+                user.password_hash = write_password_hash(credential.password)
+            note_password_hashes(call, page)
+        may_create = self._machine().permits(call.caller.user, Action.CREATE_USER)
+        return pb.ListUsersResponse(
+            users=shown,
+            next_page_token=following,
+            total=len(users),
+            pepper_ids=self._accounts.pepper_ids() if may_create else (),
+        ).SerializeToString()
+
+    async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:
+        """Create a user, then give it its roles. A repeat gives those that an earlier call did not get to.
+
+        What would be refused at a role is refused first. Otherwise a mistyped role would leave a user without any.
+        """
+        if request.roles:
+            await self._gate.admit(call, Action.CREATE_USER)
+            await self._gate.admit(call, Action.ASSIGN_ROLE)
+            await self._gate.catch_up(call)
+            known = self._machine().role_names()
+            for role in request.roles:
+                if role not in known:
+                    raise refusal(Refused(Reason.ROLE_NOT_FOUND, role))
+        if not request.password_hash:
+            user = mq_pb2.UserCreds(username=request.username, password=request.password)
+            await self._accounts.create_user(call, user)
+        elif request.password:
+            raise invalid("password_hash", "a user has a password or a password hash, not both")
+        else:
+            await self._accounts.create_user_from_hash(call, request.username, request.password_hash)
+        for role in request.roles:
+            await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=role))
+        return b""
+
+    async def delete_user(self, call: Call, request: pb.DeleteUserRequest) -> bytes:
+        """Delete a user."""
+        await self._accounts.delete_user(call, mq_pb2.UserInformation(username=request.username))
+        return b""
+
+    async def assign_role(self, call: Call, request: pb.AssignRoleRequest) -> bytes:
+        """Give a user a role."""
+        await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=request.role))
+        return b""
+
+    async def unassign_role(self, call: Call, request: pb.UnassignRoleRequest) -> bytes:
+        """Take a role away from a user."""
+        request_ = mq_pb2.UnassignRoleRequest(username=request.username, role=request.role)
+        await self._accounts.unassign_role(call, request_)
+        return b""
+
+    # --- roles ---
+    async def list_roles(self, call: Call, request: pb.ListRolesRequest) -> bytes:
+        """Return a page of the roles."""
+        await self._admit_listing(call)
+        roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
+        page, following = cut_page(sorted(roles), request.page_size, request.page_token)
+        shown = (
+            pb.Role(
+                name=name,
+                built_in=roles[name].is_built_in,
+                rights=map(_show_right, roles[name].permissions),
+                users=roles[name].users,
+            )
+            for name in page
+        )
+        return pb.ListRolesResponse(roles=shown, next_page_token=following, total=len(roles)).SerializeToString()
+
+    async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
+        """Create a role or replace its rights (A-6). They are checked as those of a role document are."""
+        rights = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in request.rights]
+        try:
+            raw = write_role_document(request.name, rights)
+            check_role_document(raw)
+            document = parse_role_document(raw)
+        except BadRoleDocument as error:
+            raise invalid("rights", error.template, *error.values) from error
+        await self._gate.admit(call, Action.CREATE_ROLE)
+        await self._gate.carry_out(call, ReplaceRole(call.caller, document.name, raw, document.permissions))
+        return b""
+
+    async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> bytes:
+        """Delete a role that no user has."""
+        check_role_name(request.name, field="name")
+        await self._gate.admit(call, Action.DELETE_ROLE)
+        await self._gate.carry_out(call, DeleteRole(call.caller, request.name))
+        return b""
+
+    # --- sessions ---
+    async def list_sessions(self, call: Call, request: pb.ListSessionsRequest) -> bytes:
+        """Return a page of the sessions, sorted by user."""
+        await self._admit_about(call, request.username, Action.LIST_ACCOUNTS)
+        found = {_session_key(each): each for each in self._machine().sessions(request.username)}
+        page, following = cut_page(sorted(found), request.page_size, request.page_token)
+        shown = (self._show_session(found[key]) for key in page)
+        return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
+
+    async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
+        """End one session, or all of a user but the caller's own (S-11)."""
+        consumer, user = b"", request.username
+        if request.id:
+            consumer = read_session_id(request.id, field="id")
+            await self._gate.catch_up(call)
+            user = user or next((each.user for each in self._machine().sessions() if each.consumer == consumer), "")
+            if not user:
+                raise refuse("NOT_FOUND", "there is no session {}", request.id, reason="SESSION_NOT_FOUND")
+        check_user_name(user)
+        await self._admit_about(call, user, Action.DELETE_USER)
+        reply = await self._gate.carry_out(call, EndSessions(call.caller, user, consumer))
+        assert isinstance(reply, Moved)
+        return pb.EndSessionsResponse(ended=reply.count).SerializeToString()
+
+    def _show_session(self, session: ListedSession) -> pb.Session:
+        now_ms = self._log.now_ms()
+        return pb.Session(
+            id=session.consumer.hex(),
+            username=session.user,
+            ends_in_ms=self._left_ms(session.live_until_ms),
+            used_ms_ago=max(0, now_ms - session.used_ms),
+            held=(
+                pb.HeldMessages(queue=each.queue, messages=each.messages, held_ms=max(0, now_ms - each.since_ms))
+                for each in session.held
+            ),
+        )
+
+    # --- parts ---
+    async def _admit_listing(self, call: Call) -> None:
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.LIST_ACCOUNTS)
+
+    async def _admit_about(self, call: Call, user: str, action: Action) -> None:
+        """Return if the call may ask about this user: about itself always, about others with the right."""
+        await self._gate.catch_up(call)
+        if user != call.caller.user:
+            self._gate.check(call, action)
+
+    def _left_ms(self, until_ms: int) -> int:
+        return max(0, until_ms - self._log.now_ms())
+
+
+def _show_right(permission: Permission) -> pb.Right:
+    return pb.Right(action=permission.action, allow=permission.allow, deny=permission.deny)
+
+
+def _session_key(session: ListedSession) -> str:
+    return f"{session.user} {session.consumer.hex()}"

@@ -1,0 +1,248 @@
+"""Calls about the members of the cluster: list, add, promote, remove and stop them, and hand over leadership.
+
+Replication decides about every change. This module checks and authorises the call, and builds the answer.
+"""
+
+from sybline import limits
+from sybline.api.admin.member_errors import (
+    change_refusal,
+    not_a_voter,
+    not_transferred,
+    stranger,
+    too_old,
+    unknown_member,
+    unreachable,
+)
+from sybline.api.admin.member_views import RAFT_ROLES, show_configuration, show_member, show_membership, show_verdict
+from sybline.api.admin.validation import (
+    check_address,
+    check_change,
+    check_id,
+    check_new_member,
+    check_transfer,
+    check_update,
+    check_version,
+)
+from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.credentials import Credentials
+from sybline.api.gate import Gate
+from sybline.errors import NoLeader, Unreachable
+from sybline.membership.configuration import (
+    AddLearner,
+    ChangeRefused,
+    MemberChange,
+    Promote,
+    Remove,
+    TakeMessages,
+    UpdateAddress,
+)
+from sybline.replication.calls.stop_verdict import may_stop
+from sybline.replication.interface import MemberIdentity, Membership
+from sybline.replication.pressure import Shortage
+from sybline.state_machine.actions import Action
+from sybline.v1 import admin_pb2 as admin
+
+
+class Members:
+    """The methods of sybline.v1.Admin."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, credentials: Credentials) -> None:
+        self._log = parts.log
+        self._cluster_id = parts.cluster_id
+        self._facts = parts.member_facts
+        self._heard_s = parts.election_s
+        self._gate = gate
+        self._credentials = credentials
+
+    # --- looking ---
+    async def list_members(self, call: Call, request: admin.ListMembersRequest) -> bytes:
+        """Return this member's own view, or the leader's."""
+        if request.own_view:
+            await self._admit_also_without_leader(call)
+            view = self._log.membership()
+        else:
+            await self._gate.admit(call, Action.MANAGE_CLUSTER)
+            view = await self._ask_leader(call)
+        shown = show_membership(view, self._heard_s, is_confirmed=not request.own_view)
+        return admin.ListMembersResponse(membership=shown).SerializeToString()
+
+    async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
+        """Return the status of this member, as it knows it."""
+        await self._admit_also_without_leader(call)
+        view, status, facts = self._log.membership(), self._log.status(), self._facts()
+        configuration = view.configuration
+        own = configuration.get(view.member)
+        return admin.MemberStatusResponse(
+            member=show_member(own) if own else admin.Member(id=view.member),
+            cluster_id=self._cluster_id,
+            cluster_uid=configuration.cluster_uid,
+            configuration_version=configuration.version,
+            removed=view.removed,
+            ready=not facts.not_ready_because,
+            not_ready_because=facts.not_ready_because,
+            version=facts.version,
+            raft_role=RAFT_ROLES[status.role],
+            term=status.term,
+            leader=status.leader or 0,
+            first_index=status.first_index,
+            last_index=status.last_index,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            log_bytes=facts.log_bytes,
+            log_live_bytes=facts.log_live_bytes,
+            disk_free_bytes=facts.disk_free_bytes,
+            publishes_refused_because=_show_shortage(self._log.shortage()),
+            config_sha256=facts.config_sha256,
+            settings_pending=facts.settings_pending,
+            settings_refused_because=facts.settings_refused_because,
+            last_log_term=status.last_log_term,
+            configured=map(show_member, configuration.members),
+            short_of=facts.short_of,
+            settings_outweighed=facts.settings_outweighed,
+            session_store_unreachable_because=facts.session_store_unreachable_because,
+            certificates=[
+                admin.MemberCertificate(
+                    usage=each.usage, ends_in_ms=max(0, int(each.left_s * 1000)), ends_soon=each.ends_soon
+                )
+                for each in facts.certificates
+            ],
+        ).SerializeToString()
+
+    async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
+        """Return whether a member may be stopped. Without a leader the verdict is no."""
+        await self._admit_also_without_leader(call)
+        check_id(request.id)
+        is_confirmed = True
+        try:
+            view = await self._ask_leader(call)
+        except NoLeader:
+            view, is_confirmed = self._log.membership(), False
+        verdict = may_stop(request.id, view, is_confirmed=is_confirmed, heard_s=self._heard_s)
+        return show_verdict(verdict, view, self._heard_s, is_confirmed=is_confirmed).SerializeToString()
+
+    # --- changing ---
+    async def add_member(self, call: Call, request: admin.AddMemberRequest) -> bytes:
+        """Ask the member at an address for its identity, and add it as a learner."""
+        check_new_member(request)
+        await self._admit_change(call)
+        found = await self._identify(call, request.address)
+        view = self._log.membership()
+        if found.cluster_uid not in (0, view.configuration.cluster_uid):
+            raise stranger(request.address)
+        if found.known_state_version < view.state_version:
+            raise too_old(request.address, view.state_version)
+        change = AddLearner(found.id, request.name or found.name, request.address)
+        after = await self._change(call, change, request.expected_version)
+        return admin.AddMemberResponse(configuration=after, id=found.id).SerializeToString()
+
+    async def identify_member(self, call: Call, request: admin.IdentifyMemberRequest) -> bytes:
+        """Return the identity of the member at an address."""
+        check_address(request.address)
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        found = await self._identify(call, request.address)
+        return admin.IdentifyMemberResponse(
+            id=found.id, name=found.name, cluster_uid=found.cluster_uid
+        ).SerializeToString()
+
+    async def promote_member(self, call: Call, request: admin.PromoteMemberRequest) -> bytes:
+        """Make a learner a voter."""
+        check_change(request)
+        await self._admit_change(call)
+        after = await self._change(call, Promote(request.id), request.expected_version)
+        return admin.PromoteMemberResponse(configuration=after).SerializeToString()
+
+    async def remove_member(self, call: Call, request: admin.RemoveMemberRequest) -> bytes:
+        """Remove a member from the cluster."""
+        check_change(request)
+        await self._admit_change(call)
+        after = await self._change(call, Remove(request.id), request.expected_version, force=request.force)
+        return admin.RemoveMemberResponse(configuration=after).SerializeToString()
+
+    async def update_member(self, call: Call, request: admin.UpdateMemberRequest) -> bytes:
+        """Change a member's address."""
+        check_update(request)
+        await self._admit_change(call)
+        change = UpdateAddress(request.id, request.address)
+        after = await self._change(call, change, request.expected_version)
+        return admin.UpdateMemberResponse(configuration=after).SerializeToString()
+
+    async def take_messages(self, call: Call, request: admin.TakeMessagesRequest) -> bytes:
+        """Let a new cluster take messages although fewer members vote than it was founded for."""
+        check_version(request)
+        await self._admit_change(call)
+        after = await self._change(call, TakeMessages(), request.expected_version)
+        return admin.TakeMessagesResponse(configuration=after).SerializeToString()
+
+    async def transfer_leadership(self, call: Call, request: admin.TransferLeadershipRequest) -> bytes:
+        """Let another member lead."""
+        check_transfer(request)
+        await self._admit_change(call)
+        view = await self._ask_leader(call)
+        target = request.target or None
+        if target is not None:
+            info = view.configuration.get(target)
+            if info is None:
+                raise unknown_member(target)
+            if not info.voter:
+                raise not_a_voter(target)
+        is_moved = await self._log.transfer_leadership(
+            deadline_s=call.remaining_s() * limits.SHARE_OF_DEADLINE, target=target
+        )
+        if not is_moved:
+            raise not_transferred(view.leader or 0)
+        after = await self._ask_leader(call)
+        return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
+
+    # --- parts ---
+    async def _admit_also_without_leader(self, call: Call) -> None:
+        """Return if the caller may manage the cluster, by its session or by the first administrator's password.
+
+        The password is compared with the settings, because a login needs a leader.
+        """
+        shown = call.password()
+        if call.is_by_password and shown is not None:
+            await self._credentials.check_first_admin(call, *shown)
+        else:
+            await self._gate.admit(call, Action.MANAGE_CLUSTER)
+
+    async def _admit_change(self, call: Call) -> None:
+        """Return if the caller may manage the cluster. This catches up first, because apply does not check it (A-3)."""
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.MANAGE_CLUSTER)
+
+    async def _ask_leader(self, call: Call) -> Membership:
+        return await self._log.ask_leader_membership(
+            deadline_s=min(limits.LEADER_WAIT_S, call.remaining_s() * limits.SHARE_OF_DEADLINE)
+        )
+
+    async def _identify(self, call: Call, address: str) -> MemberIdentity:
+        deadline_s = min(limits.IDENTIFY_S, call.remaining_s() * limits.SHARE_OF_DEADLINE)
+        try:
+            found = await self._log.identify(address, deadline_s=deadline_s)
+        except Unreachable as error:
+            raise unreachable(address, str(error)) from error
+        return found
+
+    async def _change(
+        self, call: Call, change: MemberChange, expected_version: int, *, force: bool = False
+    ) -> admin.Configuration:
+        """Make a change and return the new configuration.
+
+        Raises:
+            CallError: the change was refused. The text says why.
+        """
+        try:
+            after = await self._log.change_members(
+                change, expected_version=expected_version, force=force, deadline_s=call.remaining_s()
+            )
+        except ChangeRefused as error:
+            member = 0 if isinstance(change, TakeMessages) else change.id
+            raise change_refusal(error, member) from error
+        return show_configuration(after)
+
+
+def _show_shortage(shortage: Shortage | None) -> str:
+    if shortage is None:
+        return ""
+    return f"{shortage.resource.value} is almost full on member {shortage.member}"

@@ -1,0 +1,207 @@
+"""Messages in queues, for administrators: to look at, delete and move back. The other half of sybline.v1.Queues."""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from sybline import limits
+from sybline.api.bodies import BodyReader
+from sybline.api.call import IDEMPOTENCY_KEY, Call
+from sybline.api.context import ApiParts
+from sybline.api.convert import read_session_id
+from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.gate import Gate
+from sybline.api.refusals import queue_not_found, refusal
+from sybline.api.validation import check_idempotency_key, check_queue_name, invalid
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import PositionRange, Purge, Redrive
+from sybline.state_machine.queues.peeking import DELAYED, LEASED, PARKED, READY, Peeked
+from sybline.state_machine.replies import Delivery, Moved, Refused
+from sybline.v1 import queues_pb2 as pb
+from sybline.v1 import streams_pb2
+
+_STATES: Final = {
+    READY: pb.MESSAGE_STATE_READY,
+    LEASED: pb.MESSAGE_STATE_LEASED,
+    DELAYED: pb.MESSAGE_STATE_DELAYED,
+    PARKED: pb.MESSAGE_STATE_WAITING,
+}
+_PEEKED: Final = 20  # messages, unless the request says how many
+_IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # of one call
+_BODIES_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2  # of one answer, beside the columns of up to _IDS_MAX messages
+_ANSWER_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # of messages; each takes a few bytes more in an answer
+_LOOKED_AT_ONCE: Final = 10_000  # messages, then the loop turns
+
+
+class MessageAdministration:
+    """The methods about messages."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._clock = parts.clock
+        self._gate = gate
+        self._bodies = bodies
+
+    # --- looking ---
+    async def peek_messages(self, call: Call, request: pb.PeekMessagesRequest) -> bytes:
+        """Return messages in the order of the queue, with as much of their bodies as was asked for."""
+        check_queue_name(request.name, field="name")
+        if request.page_size > _IDS_MAX:
+            raise invalid("page_size", "page_size {} exceeds the limit of {}", request.page_size, _IDS_MAX)
+        if request.id and request.after:
+            raise invalid("id", "id and after cannot be used together")
+        holder = read_session_id(request.session, field="session") if request.session else b""
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.PEEK_QUEUE, (request.name,))
+        if self._machine().queue(request.name) is None:
+            raise queue_not_found(request.name)
+        if request.id:
+            messages = self._machine().peek_one(request.name, request.id, holder)
+        else:
+            messages = self._machine().peek(request.name, request.after, holder)
+        found = list(islice(messages, (request.page_size or _PEEKED) + 1))
+        body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
+        page = _fitting(found[: request.page_size or _PEEKED], body_bytes_max)
+        contents = await self._read(call, page)
+        response, size = pb.PeekMessagesResponse(), 0
+        for each in page:
+            body, headers = contents.get(each.position, (b"", b""))
+            message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers)
+            message.body_offset = request.body_offset
+            size += message.ByteSize()
+            if response.messages and size > _ANSWER_BYTES_MAX:
+                break
+            response.messages.append(message)
+        if len(response.messages) < len(found):
+            response.next = page[len(response.messages) - 1].key
+        return response.SerializeToString()
+
+    async def _read(self, call: Call, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes]]:
+        """Return bodies and headers by position, without those of messages that have left the queue meanwhile."""
+        deliveries = [
+            Delivery(each.position, 1, each.size_bytes, each.delivery_count, each.acquired_count) for each in page
+        ]
+        contents: dict[int, tuple[bytes, bytes]] = {}
+        async for columns in self._bodies.read_columns(deliveries, within_s=call.remaining_s()):
+            sets = list(columns.headers)
+            headers = (sets[number] for number in columns.header_numbers)
+            contents.update(zip(columns.positions, zip(map(bytes, columns.bodies), headers, strict=True), strict=True))
+        return contents
+
+    def _show(self, peeked: Peeked, body: bytes, headers: bytes) -> pb.StoredMessage:
+        wall_minus_log_ms = self._clock.wall_ms() - self._log.now_ms()
+        return pb.StoredMessage(
+            id=peeked.position,
+            state=_STATES[peeked.state],
+            body=body,
+            size=peeked.size_bytes,
+            failures=peeked.delivery_count,
+            age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
+            headers=streams_pb2.Headers.FromString(headers) if headers else None,
+            dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_minus_log_ms),
+            session=peeked.holder.hex(),
+        )
+
+    # --- changing ---
+    async def purge_queue(self, call: Call, request: pb.PurgeQueueRequest) -> bytes:
+        """Delete all messages of a queue, or some (Q-7)."""
+        check_queue_name(request.name, field="name")
+        positions = _check_ids(request.ids)
+        if request.all == bool(positions):
+            raise invalid("ids", "name the messages to delete in ids, or set all: one of both")
+        await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
+        reply = await self._gate.carry_out(call, Purge(call.caller, request.name, request.leased, positions))
+        assert isinstance(reply, Moved)
+        return pb.PurgeQueueResponse(purged=reply.count).SerializeToString()
+
+    async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
+        """Move dead letters back (D-7), by as many commands as are needed, for half the time of the call.
+
+        With an idempotency key, a repeat of the call moves no more than was asked for. To move all needs none.
+        """
+        check_queue_name(request.name, field="name")
+        if request.target:
+            check_queue_name(request.target, field="target")
+        positions = _check_ids(request.ids)
+        if positions and request.reason:
+            raise invalid("reason", "ids names the messages to move, so reason must be empty")
+        queues = (request.name, request.target) if request.target else (request.name,)
+        await self._gate.admit(call, Action.REDRIVE_QUEUE, queues)
+        key = call.headers.get(IDEMPOTENCY_KEY) if positions or request.count else None
+        if key is not None:
+            check_idempotency_key(key)
+        command = Redrive(call.caller, request.name, 0, request.target, positions, key or "")
+        if positions:
+            moved = await self._redrive(call, command, 0, len(positions))
+        else:
+            moved = await self._redrive_many(call, command, request.count, request.reason)
+        return pb.RedriveMessagesResponse(moved=moved).SerializeToString()
+
+    async def _redrive_many(self, call: Call, command: Redrive, count: int, reason: str) -> int:
+        """Move `count` messages, or all if it is 0, by commands like this one. Return how many have moved."""
+        await self._gate.catch_up(call)
+        before = self._machine().moved_before(command)
+        if isinstance(before, Refused):
+            raise refusal(before)
+        there = before.count + (self._machine().ready_messages(command.queue) or 0)
+        wanted, moved, after = min(count or there, there), before.count, 0
+        ends_s = call.remaining_s() / 2
+        while moved < wanted and call.remaining_s() > ends_s:
+            if reason:
+                positions, after = self._find(command.queue, reason, after, min(wanted - moved, _IDS_MAX))
+                if positions:
+                    moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)
+                if not after:
+                    break
+                await asyncio.sleep(0)
+            else:
+                earlier, moved = moved, await self._redrive(call, command, moved, wanted)
+                if moved == earlier:
+                    break
+        return moved
+
+    async def _redrive(self, call: Call, command: Redrive, moved: int, wanted: int) -> int:
+        """Move messages until `wanted` have moved, `moved` of them before this. Return how many have moved now."""
+        uncounted = 0 if command.idempotency_key else moved  # with a key, the state machine counts all of them
+        reply = await self._gate.carry_out(call, replace(command, amount=wanted - uncounted))
+        assert isinstance(reply, Moved)
+        return uncounted + reply.count
+
+    def _find(self, queue: str, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
+        """Return ready dead letters of a reason behind the key `after`, and where to look on; 0: that was all."""
+        found: list[int] = []
+        if self._machine().queue(queue) is None:
+            raise queue_not_found(queue)
+        looked = 0
+        for peeked in islice(self._machine().peek(queue, after), _LOOKED_AT_ONCE):
+            looked, after = looked + 1, peeked.key
+            if peeked.state == READY and peeked.facts is not None and peeked.facts.reason == reason:
+                found.append(peeked.position)
+                if len(found) == amount:
+                    return _ranges(found), after
+        return _ranges(found), after if looked == _LOOKED_AT_ONCE else 0
+
+
+def _fitting(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:
+    """Return the first messages whose bodies, cut to this size, fit into one answer: one at least."""
+    left = _BODIES_BYTES_MAX
+    for number, each in enumerate(found):
+        left -= min(each.size_bytes, body_bytes_max)
+        if left < 0:
+            return found[:number]
+    return found
+
+
+def _check_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
+    if len(ids) > _IDS_MAX:
+        raise invalid("ids", "number of ids {} exceeds the limit of {}", len(ids), _IDS_MAX)
+    return _ranges(ids)
+
+
+def _ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
+    """Return positions as the log has them: sorted, each once."""
+    return tuple(PositionRange(position, 1) for position in sorted(set(positions)))

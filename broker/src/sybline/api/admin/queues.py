@@ -1,0 +1,251 @@
+"""Queues, their bindings and access lists: one half of the service sybline.v1.Queues."""
+
+from collections.abc import Iterable
+from typing import Final, Literal
+
+from sybline import limits
+from sybline.api.admin.paging import cut_page
+from sybline.api.call import Call
+from sybline.api.consumers import ConsumerDirectory
+from sybline.api.context import ApiParts
+from sybline.api.gate import Gate
+from sybline.api.refusals import forbidden, queue_not_found
+from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
+from sybline.state_machine.access import ROLE_PREFIX
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.read import QueueStats
+from sybline.v1 import queues_pb2 as pb
+
+_SEES_ALL: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
+_SEES_ONE: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
+_NO_LIMIT: Final = -1  # of attempts
+
+
+class QueueAdministration:
+    """The methods about queues."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, consumers: ConsumerDirectory) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._settings = parts.settings
+        self._gate = gate
+        self._consumers = consumers
+
+    # --- looking ---
+    async def list_queues(self, call: Call, request: pb.ListQueuesRequest) -> bytes:
+        """Return a page of the queues that the caller may see."""
+        await self._gate.catch_up(call)
+        machine, user = self._machine(), call.caller.user
+        names = machine.queue_names(request.prefix)
+        if not _sees_all(machine, user):
+            names = [name for name in names if _sees(machine, user, name)]
+        page, following = cut_page(names, request.page_size, request.page_token)
+        return pb.ListQueuesResponse(
+            queues=map(self._show, page), next_page_token=following, total=len(names)
+        ).SerializeToString()
+
+    async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
+        """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
+        check_queue_name(request.name, field="name")
+        await self._gate.catch_up(call)
+        machine, user = self._machine(), call.caller.user
+        if not _sees_all(machine, user) and not _sees(machine, user, request.name):
+            raise forbidden(Action.PEEK_QUEUE, request.name)
+        consumers = await self._consumers.list_consumers(call, request.name) if request.with_consumers else []
+        queue = self._show(request.name)
+        queue.consumers.extend(consumers)
+        return pb.GetQueueResponse(queue=queue).SerializeToString()
+
+    def _show(self, name: str) -> pb.Queue:
+        """Return a queue as it is now.
+
+        Raises:
+            CallError: it is not there, or not there any more.
+        """
+        machine = self._machine()
+        stats, access = machine.queue(name), machine.access_list(name)
+        if stats is None or access is None:
+            raise queue_not_found(name)
+        return show_queue(stats, access, self._log.now_ms())
+
+    # --- changing ---
+    async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
+        """Create a queue with its bindings. A repeat adds what an earlier call did not get to."""
+        check_queue_name(request.name, field="name", dead_letter=request.dead_letters)
+        keys = request.routing_keys or (request.name,)
+        for key in keys:
+            check_routing_key(key, field="routing_keys")
+        _check_limits(request.limits)
+        await self._gate.admit(call, Action.CREATE_QUEUE)
+        if len(keys) > 1:
+            await self._gate.admit(call, Action.ADD_ROUTING_KEY)
+        size, retry_limit, max_bytes = await self._find_limits(call, request)
+        declared = DeclareQueue(
+            call.caller, request.name, keys[0], size, retry_limit, request.dead_letters, max_bytes=max_bytes
+        )
+        await self._gate.carry_out(call, declared)
+        for key in keys[1:]:
+            await self._gate.carry_out(call, Bind(call.caller, request.name, key))
+        return pb.CreateQueueResponse(queue=self._show(request.name)).SerializeToString()
+
+    async def _find_limits(self, call: Call, request: pb.CreateQueueRequest) -> tuple[int, int, int]:
+        """Return the limits for a queue. Those that are not given are those that it has, or else the cluster's.
+
+        So a program may go on creating its queue without limits after the cluster's settings have changed.
+        """
+        if request.limits.messages:
+            return _read_limits(request.limits, messages=request.limits.messages)
+        await self._gate.catch_up(call)
+        stats = self._machine().queue(request.name)
+        usual = (stats.size, stats.retry_limit, stats.max_bytes) if stats else self._settings.queue_limits()
+        return _read_limits(request.limits, messages=usual[0]) if request.HasField("limits") else usual
+
+    async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
+        """Change the limits of a queue (Q-9)."""
+        check_queue_name(request.name, field="name")
+        _check_given(request, "limits")
+        _check_limits(request.limits)
+        messages = request.limits.messages or self._settings.queue_limits()[0]
+        size, retry_limit, max_bytes = _read_limits(request.limits, messages=messages)
+        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.carry_out(call, ConfigureQueue(call.caller, request.name, size, retry_limit, max_bytes))
+        return pb.UpdateQueueResponse(queue=self._show(request.name)).SerializeToString()
+
+    async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
+        """Delete a queue and everything in it (Q-4)."""
+        check_queue_name(request.name, field="name")
+        await self._gate.admit(call, Action.DELETE_QUEUE)
+        await self._gate.carry_out(call, DeleteQueue(call.caller, request.name))
+        return b""
+
+    async def bind_queue(self, call: Call, request: pb.BindQueueRequest) -> bytes:
+        """Bind a queue to a routing key (R-3)."""
+        _check_binding(request)
+        await self._gate.admit(call, Action.ADD_ROUTING_KEY)
+        await self._gate.carry_out(call, Bind(call.caller, request.name, request.routing_key))
+        return b""
+
+    async def unbind_queue(self, call: Call, request: pb.UnbindQueueRequest) -> bytes:
+        """Unbind a queue from a routing key (R-4)."""
+        _check_binding(request)
+        await self._gate.admit(call, Action.DELETE_ROUTING_KEY)
+        await self._gate.carry_out(call, Unbind(call.caller, request.name, request.routing_key))
+        return b""
+
+    async def set_queue_access(self, call: Call, request: pb.SetQueueAccessRequest) -> bytes:
+        """Replace the access list of a queue (A-5)."""
+        check_queue_name(request.name, field="name")
+        _check_given(request, "access")
+        producers = _check_entries(request.access.producers, field="access.producers")
+        consumers = _check_entries(request.access.consumers, field="access.consumers")
+        await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
+        await self._gate.catch_up(call)
+        self._check_known(request.name, (*producers, *consumers))
+        await self._gate.carry_out(call, SetQueueAccess(call.caller, request.name, producers, consumers))
+        return b""
+
+    def _check_known(self, queue: str, entries: Iterable[str]) -> None:
+        """Refuse new names that no user or role has: a mistyped one would lock its user out without a word.
+
+        Names that are on the list may stay, because their users or roles may have been deleted since.
+        """
+        machine = self._machine()
+        listed = (entry for side in machine.access_list(queue) or () for entry in side)
+        known = {*machine.user_names(), *(ROLE_PREFIX + role for role in machine.role_names()), *listed}
+        for entry in entries:
+            if entry not in known:
+                text = "no user has the name {}" if not entry.startswith(ROLE_PREFIX) else "there is no {}"
+                raise invalid("access", text, entry)
+
+
+def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int) -> pb.Queue:
+    """Return the message of a queue.
+
+    A list has thousands, so this takes half the time that it takes with an object for each part.
+    """
+    producers, consumers = access
+    counters = stats.counters
+    return pb.Queue(
+        name=stats.name,
+        routing_keys=stats.keys,
+        limits={"messages": stats.size, "bytes": stats.max_bytes, "deliveries": _attempts(stats)},
+        dead_letter_queue=stats.dead_letters,
+        dead_letters_of=stats.owner,
+        access={"producers": producers, "consumers": consumers},
+        counts={
+            "ready": stats.ready,
+            "leased": stats.leased,
+            "delayed": stats.delayed,
+            "waiting": stats.parked,
+            "bytes": stats.bytes,
+            "consumers": stats.consumers,
+            "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
+            "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),
+            "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
+        },
+        totals={
+            "published": counters.published,
+            "moved_in": counters.moved_in,
+            "delivered": counters.delivered,
+            "redelivered": counters.redelivered,
+            "acked": counters.settled,
+            "returned": counters.returned,
+            "redriven": counters.redriven,
+            "dead_lettered": counters.dead_lettered or None,
+            "removed": counters.removed or None,
+            "refused": counters.refused or None,
+        },
+    )
+
+
+def _age_ms(at_ms: int | None, now_ms: int) -> int:
+    """Return the time since an event as the API shows it: 0 means that there was none."""
+    return 0 if at_ms is None else max(1, now_ms - at_ms)
+
+
+def _attempts(stats: QueueStats) -> int | None:
+    """Return after how many failed attempts a message leaves the queue; None: after no number of them (N-4)."""
+    if stats.retry_limit < 0 or (stats.retry_limit == 0 and not stats.dead_letters):
+        return None
+    return max(1, stats.retry_limit)
+
+
+def _sees_all(machine: StateMachine, user: str) -> bool:
+    return any(machine.permits(user, action) for action in _SEES_ALL)
+
+
+def _sees(machine: StateMachine, user: str, queue: str) -> bool:
+    return any(machine.permits(user, action, queue) for action in _SEES_ONE)
+
+
+def _check_given(request: pb.UpdateQueueRequest | pb.SetQueueAccessRequest, field: Literal["limits", "access"]) -> None:
+    """Refuse a change without its new value: a field that was forgotten must not lift what protects a queue."""
+    if not request.HasField(field):
+        raise invalid(field, f"{field} is required")
+
+
+def _check_limits(asked: pb.QueueLimits) -> None:
+    if asked.messages > limits.QUEUE_NUMBER_MAX:
+        raise invalid("limits.messages", "messages {} exceeds the limit of {}", asked.messages, limits.QUEUE_NUMBER_MAX)
+    if asked.HasField("deliveries") and not asked.deliveries:
+        raise invalid("limits.deliveries", "deliveries must be more than zero; left out, there is no limit")
+
+
+def _read_limits(asked: pb.QueueLimits, *, messages: int) -> tuple[int, int, int]:
+    """Return messages, failed attempts and bytes as the log has them."""
+    return messages, asked.deliveries or _NO_LIMIT, asked.bytes
+
+
+def _check_binding(request: pb.BindQueueRequest | pb.UnbindQueueRequest) -> None:
+    check_queue_name(request.name, field="name")
+    check_routing_key(request.routing_key, field="routing_key")
+
+
+def _check_entries(entries: Iterable[str], *, field: str) -> tuple[str, ...]:
+    """Return the entries of one side of an access list, each once."""
+    for entry in entries:
+        if not entry.startswith(ROLE_PREFIX):
+            check_user_name(entry, field=field)
+    return tuple(dict.fromkeys(entries))

@@ -1,0 +1,90 @@
+"""The services for administrators: the methods of sybline.v1.Admin, Queues and Accounts by name (proto/sybline/v1/)."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from sybline.api.admin.accounts import AccountAdministration
+from sybline.api.admin.members import Members
+from sybline.api.admin.messages import MessageAdministration
+from sybline.api.admin.queues import QueueAdministration
+from sybline.api.admin.settings import SettingsAdministration
+from sybline.api.bodies import BodyReader
+from sybline.api.consumers import ConsumerDirectory
+from sybline.api.context import ApiParts
+from sybline.api.credentials import Credentials
+from sybline.api.dispatch import Edge, Method, Service
+from sybline.api.gate import Gate
+from sybline.api.legacy.accounts import AccountMethods
+from sybline.v1 import accounts_pb2, queues_pb2
+from sybline.v1 import admin_pb2 as admin
+
+ADMIN_SERVICE_NAME: Final = "sybline.v1.Admin"
+QUEUES_SERVICE_NAME: Final = "sybline.v1.Queues"
+ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
+
+
+def build_admin_services(
+    parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, consumers: ConsumerDirectory | None = None
+) -> tuple[Service, ...]:
+    """Return the services. `consumers` is None where these are the only services, so that nothing consumes."""
+    consumers = consumers or ConsumerDirectory(parts)
+    credentials = Credentials(parts)
+    accounts = AccountMethods(gate, credentials)
+    settings = SettingsAdministration(parts, gate)
+    queues = _queue_methods(QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies))
+    return (
+        Service(ADMIN_SERVICE_NAME, edge, _member_methods(Members(parts, gate, credentials), settings, accounts)),
+        Service(QUEUES_SERVICE_NAME, edge, queues),
+        Service(ACCOUNTS_SERVICE_NAME, edge, _account_methods(AccountAdministration(parts, gate, accounts))),
+    )
+
+
+def _queue_methods(queues: QueueAdministration, messages: MessageAdministration) -> Iterator[Method[Any]]:
+    pb = queues_pb2
+    yield Method("ListQueues", pb.ListQueuesRequest.FromString, queues.list_queues)
+    yield Method("GetQueue", pb.GetQueueRequest.FromString, queues.get_queue)
+    yield Method("CreateQueue", pb.CreateQueueRequest.FromString, queues.create_queue)
+    yield Method("UpdateQueue", pb.UpdateQueueRequest.FromString, queues.update_queue)
+    yield Method("DeleteQueue", pb.DeleteQueueRequest.FromString, queues.delete_queue)
+    yield Method("BindQueue", pb.BindQueueRequest.FromString, queues.bind_queue)
+    yield Method("UnbindQueue", pb.UnbindQueueRequest.FromString, queues.unbind_queue)
+    yield Method("SetQueueAccess", pb.SetQueueAccessRequest.FromString, queues.set_queue_access)
+    yield Method("PurgeQueue", pb.PurgeQueueRequest.FromString, messages.purge_queue)
+    yield Method("PeekMessages", pb.PeekMessagesRequest.FromString, messages.peek_messages)
+    yield Method("RedriveMessages", pb.RedriveMessagesRequest.FromString, messages.redrive_messages)
+
+
+def _account_methods(accounts: AccountAdministration) -> Iterator[Method[Any]]:
+    pb = accounts_pb2
+    yield Method("WhoAmI", pb.WhoAmIRequest.FromString, accounts.who_am_i)
+    yield Method("RenewSession", pb.RenewSessionRequest.FromString, accounts.renew_session)
+    yield Method("CheckAccess", pb.CheckAccessRequest.FromString, accounts.check_access)
+    yield Method("ListUsers", pb.ListUsersRequest.FromString, accounts.list_users)
+    yield Method("CreateUser", pb.CreateUserRequest.FromString, accounts.create_user)
+    yield Method("DeleteUser", pb.DeleteUserRequest.FromString, accounts.delete_user)
+    yield Method("AssignRole", pb.AssignRoleRequest.FromString, accounts.assign_role)
+    yield Method("UnassignRole", pb.UnassignRoleRequest.FromString, accounts.unassign_role)
+    yield Method("ListRoles", pb.ListRolesRequest.FromString, accounts.list_roles)
+    yield Method("PutRole", pb.PutRoleRequest.FromString, accounts.put_role)
+    yield Method("DeleteRole", pb.DeleteRoleRequest.FromString, accounts.delete_role)
+    yield Method("ListSessions", pb.ListSessionsRequest.FromString, accounts.list_sessions)
+    yield Method("EndSessions", pb.EndSessionsRequest.FromString, accounts.end_sessions)
+
+
+def _member_methods(
+    members: Members, settings: SettingsAdministration, accounts: AccountMethods
+) -> Iterator[Method[Any]]:
+    """Yield all methods, in the order of the contract."""
+    yield Method("ListMembers", admin.ListMembersRequest.FromString, members.list_members, takes_password=True)
+    yield Method("AddMember", admin.AddMemberRequest.FromString, members.add_member)
+    yield Method("IdentifyMember", admin.IdentifyMemberRequest.FromString, members.identify_member)
+    yield Method("PromoteMember", admin.PromoteMemberRequest.FromString, members.promote_member)
+    yield Method("RemoveMember", admin.RemoveMemberRequest.FromString, members.remove_member)
+    yield Method("UpdateMember", admin.UpdateMemberRequest.FromString, members.update_member)
+    yield Method("TakeMessages", admin.TakeMessagesRequest.FromString, members.take_messages)
+    yield Method("TransferLeadership", admin.TransferLeadershipRequest.FromString, members.transfer_leadership)
+    yield Method("MemberStatus", admin.MemberStatusRequest.FromString, members.member_status, takes_password=True)
+    yield Method("MayStop", admin.MayStopRequest.FromString, members.may_stop, takes_password=True)
+    yield Method("ListSettings", admin.ListSettingsRequest.FromString, settings.list_settings)
+    yield Method("UpdateSettings", admin.UpdateSettingsRequest.FromString, settings.update_settings)
+    yield Method("SetPassword", admin.SetPasswordRequest.FromString, accounts.set_password)

@@ -1,0 +1,63 @@
+"""ListSettings and UpdateSettings of sybline.v1.Admin: the settings that are the same on all members."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from sybline.api.call import Call
+from sybline.api.context import ApiParts, CommonSetting, SettingSource, WrongSetting
+from sybline.api.error_texts import Word
+from sybline.api.gate import Gate
+from sybline.api.validation import invalid
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import ChooseSettings
+from sybline.v1 import admin_pb2 as admin
+
+_SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for source in SettingSource}
+
+
+class SettingsAdministration:
+    """The methods."""
+
+    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+        self._machine = parts.machine
+        self._settings = parts.settings
+        self._gate = gate
+
+    async def list_settings(self, call: Call, _: admin.ListSettingsRequest) -> bytes:
+        """Return all settings. They are no secret, and programs that create queues may want to know them."""
+        await self._gate.catch_up(call)
+        listed = map(_show, self._settings.listed())
+        return admin.ListSettingsResponse(settings=listed, state_version=self._machine().version).SerializeToString()
+
+    async def update_settings(self, call: Call, request: admin.UpdateSettingsRequest) -> bytes:
+        """Set and reset settings, all or none."""
+        self._check_names(request.values, field="values")
+        self._check_names(request.reset, field="reset")
+        if twice := {*request.values} & {*request.reset}:
+            raise invalid("reset", "setting {} is both set and reset", min(twice))
+        values = [(name, self._check_value(name, text)) for name, text in sorted(request.values.items())]
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        reset = tuple(dict.fromkeys(request.reset))
+        await self._gate.carry_out(call, ChooseSettings(call.caller, tuple(values), reset))
+        return admin.UpdateSettingsResponse(settings=map(_show, self._settings.listed())).SerializeToString()
+
+    def _check_names(self, names: Iterable[str], *, field: str) -> None:
+        known = [each.name for each in self._settings.listed()]
+        for name in names:
+            if name not in known:
+                raise invalid(field, "the cluster has no setting {}; it has {}", name, Word(", ".join(known)))
+
+    def _check_value(self, name: str, text: str) -> str:
+        try:
+            return self._settings.checked(name, text)
+        except WrongSetting as error:
+            raise invalid("values", "{}", Word(error)) from error
+
+
+def _show(setting: CommonSetting) -> admin.Setting:
+    return admin.Setting(
+        name=setting.name,
+        value=setting.value,
+        source=_SOURCES[setting.source],
+        own_value=setting.own,
+    )

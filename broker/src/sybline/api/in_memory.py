@@ -1,0 +1,63 @@
+"""What the API needs for a cluster of one member in memory: for tests of users, and to try changes out."""
+
+from typing import Final
+
+from sybline import limits
+from sybline.api.context import ApiParts, CommonSetting, MemberFacts, SettingsOfCluster
+from sybline.api.polls import PollMemory
+from sybline.auth.passwords import PasswordHasher
+from sybline.auth.throttle import LoginThrottle
+from sybline.clock import Clock
+from sybline.replication.lone_log import LoneLog
+
+_CLUSTER_ID: Final = "test"
+FOREVER_MS: Final = 10**12
+
+
+def build_lone_parts(log: LoneLog, clock: Clock, hasher: PasswordHasher, settings: SettingsOfCluster) -> ApiParts:
+    """Return the parts. Nothing is measured, and no change is noted in the audit log."""
+    return ApiParts(
+        log=log,
+        machine=lambda: log.machine,
+        cluster_id=_CLUSTER_ID,
+        hasher=hasher,
+        throttle=LoginThrottle(clock),
+        polls=PollMemory(clock),
+        clock=clock,
+        metrics=_NoMetrics(),
+        settings=settings,
+        member_facts=lambda: MemberFacts("", "", 0, 0, 0),
+        election_s=1.0,
+        has_audit_log=False,
+    )
+
+
+class FixedSettings:
+    """Settings with which nothing expires. New values are taken, and change nothing."""
+
+    def token_ms(self) -> int:
+        return FOREVER_MS
+
+    def lease_ms(self) -> int:
+        return limits.LEASE_RENEWAL_MS_MAX
+
+    def queue_limits(self) -> tuple[int, int, int]:
+        return limits.QUEUE_MESSAGES_DEFAULT, -1, 0
+
+    def listed(self) -> tuple[CommonSetting, ...]:
+        return ()
+
+    def checked(self, name: str, text: str) -> str:
+        return text
+
+
+class _NoMetrics:
+    """Counts nothing."""
+
+    def grpc_started(self, path: str) -> None: ...
+
+    def grpc_handled(self, path: str, code_name: str, seconds: float) -> None: ...
+
+    def grpc_panicked(self) -> None: ...
+
+    def login_failed(self) -> None: ...

@@ -1,0 +1,221 @@
+"""Users, passwords and roles. Passwords are hashed and compared before proposing; apply sees hashes only (U-4)."""
+
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.api.call import Call
+from sybline.api.credentials import Credentials
+from sybline.api.dispatch import OK_STATUS
+from sybline.api.error_texts import CallError, no_session
+from sybline.api.gate import Gate
+from sybline.api.refusals import (
+    invalid_login,
+    other_users_password,
+    pepper_differs,
+    refusal,
+    unknown_user_named,
+    user_exists,
+)
+from sybline.api.validation import (
+    check_assignment,
+    check_new_password,
+    check_new_user,
+    check_password,
+    check_role_document,
+    check_user_name,
+    invalid,
+)
+from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
+from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
+from sybline.state_machine.accounts.administering import SET_PASSWORD_NEEDS
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    AssignRole,
+    ChangePassword,
+    CreateRole,
+    CreateUser,
+    DeleteUser,
+    SetPassword,
+    UnassignRole,
+)
+from sybline.state_machine.read import Credential
+from sybline.state_machine.replies import Reason, Refused
+from sybline.v1 import admin_pb2, mq_pb2
+
+log = structlog.get_logger(__name__)
+
+_LOGGED_CHARACTERS_MAX: Final = 256  # of a permission
+
+
+class AccountMethods:
+    """The methods about users, passwords and roles."""
+
+    def __init__(self, gate: Gate, credentials: Credentials) -> None:
+        self._gate = gate
+        self._credentials = credentials
+
+    # --- users ---
+    async def create_user(self, call: Call, request: mq_pb2.UserCreds) -> bytes:
+        """Create a user. If the same caller repeats it with the same password, the answer is OK again (G-4)."""
+        check_new_user(request)
+        await self._gate.admit(call, Action.CREATE_USER)
+        await self._gate.catch_up(call)
+        for _ in range(limits.CREDENTIAL_LOOKS_MAX):
+            command = await self._new_user(call, request)
+            reply = await self._gate.propose(call, command)
+            if not isinstance(reply, Refused):
+                return OK_STATUS
+            is_news = reply.reason is Reason.USER_EXISTS and not self._is_same(command)
+            if not is_news:
+                raise refusal(reply)
+        raise user_exists()
+
+    async def _new_user(self, call: Call, request: mq_pb2.UserCreds) -> CreateUser:
+        """Return the command. It says whether the user exists already with the same password."""
+        username, password = request.username, request.password
+        credential = self._credentials.of(username)
+        if credential is None:
+            return CreateUser(call.caller, username, await self._credentials.hash(call, password))
+        if not self._credentials.has_created(call.caller, username):
+            raise user_exists()  # comparing would let an administrator guess the password of ROOT
+        if not await self._credentials.judge(call, username, password, credential):
+            self._credentials.failed(call, username, credential, password)
+            raise user_exists()
+        return CreateUser(call.caller, username, credential.password, same_as_epoch=credential.epoch)
+
+    async def create_user_from_hash(self, call: Call, username: str, text: str) -> bytes:
+        """Create a user whose password another cluster hashed. A repeat is recognised as by `create_user`."""
+        check_user_name(username)
+        try:
+            password = read_password_hash(text)
+        except BadPasswordHash as error:
+            raise invalid("password_hash", str(error)) from error
+        await self._gate.admit(call, Action.CREATE_USER)
+        if not self._credentials.can_compare(password):
+            raise pepper_differs()
+        await self._gate.catch_up(call)
+        existing = self._credentials.of(username)
+        epoch = existing.epoch if existing is not None and existing.password == password else 0
+        await self._gate.carry_out(call, CreateUser(call.caller, username, password, same_as_epoch=epoch))
+        return OK_STATUS
+
+    def pepper_ids(self) -> list[str]:
+        """Return of which peppers `create_user_from_hash` takes hashes."""
+        return self._credentials.pepper_ids()
+
+    def _is_same(self, command: CreateUser) -> bool:
+        """Return whether the user is still the one that the command was compared with."""
+        credential = self._credentials.of(command.username)
+        return credential is not None and credential.epoch == command.same_as_epoch
+
+    async def delete_user(self, call: Call, request: mq_pb2.UserInformation) -> bytes:
+        """Delete a user with its sessions and roles (U-3)."""
+        check_user_name(request.username)
+        await self._gate.admit(call, Action.DELETE_USER)
+        await self._gate.carry_out(call, DeleteUser(call.caller, request.username))
+        return OK_STATUS
+
+    # --- passwords ---
+    async def change_password(self, call: Call, request: mq_pb2.ChangeCredentials) -> bytes:
+        """Change the caller's own password; the other sessions of the user end."""
+        check_new_password(request)
+        await self._gate.admit(call, Action.CHANGE_PASSWORD)
+        if request.username != call.caller.user:
+            raise other_users_password()
+        await self._gate.catch_up(call)
+        for _ in range(limits.CREDENTIAL_LOOKS_MAX):
+            credential = self._credentials.of(request.username)
+            if credential is None:
+                raise no_session()  # the user was deleted, and with it the session
+            command = await self._new_password(call, request, credential)
+            reply = await self._gate.propose(call, command)
+            if not isinstance(reply, Refused):
+                return OK_STATUS
+            if reply.reason is not Reason.INVALID_LOGIN:
+                raise refusal(reply)
+            if self._credentials.of(request.username) == credential:
+                raise self._failed_change(call, request, credential)
+        raise invalid_login()
+
+    async def _new_password(
+        self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
+    ) -> ChangePassword:
+        """Return the command. If only the new password is right, this may be a repeat: apply decides that (G-4)."""
+        username, passwords = request.username, self._credentials
+        if await passwords.find_right(call, username, request.oldPassword, credential) is not None:
+            passwords.succeeded(call, username)
+            hashed = await passwords.hash(call, request.newPassword)
+            return ChangePassword(call.caller, hashed, credential.epoch)
+        if await passwords.judge(call, username, request.newPassword, credential):
+            return ChangePassword(call.caller, credential.password, credential.epoch, already_current=True)
+        raise self._failed_change(call, request, credential)
+
+    def _failed_change(self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential) -> CallError:
+        """Return the error, and count both passwords as guesses, because both were compared."""
+        old, new = request.oldPassword, request.newPassword
+        return self._credentials.failed(call, request.username, credential, old, new)
+
+    async def set_password(self, call: Call, request: admin_pb2.SetPasswordRequest) -> bytes:
+        """Set the password of another user, whose sessions all end."""
+        check_user_name(request.username)
+        check_password(request.password, what="password", field="password")
+        for action in SET_PASSWORD_NEEDS:
+            await self._gate.admit(call, action)
+        if request.username == call.caller.user:  # a stolen session must not be enough to take over the account
+            raise invalid("username", "your own password is changed with ChangePassword, which asks for the old one")
+        await self._gate.catch_up(call)
+        if self._credentials.of(request.username) is None:
+            raise unknown_user_named(request.username)  # before the cost of a hash
+        hashed = await self._credentials.hash(call, request.password)
+        await self._gate.carry_out(call, SetPassword(call.caller, request.username, hashed))
+        return admin_pb2.SetPasswordResponse().SerializeToString()
+
+    # --- roles ---
+    async def create_role(self, call: Call, request: mq_pb2.CreateRoleRequest) -> bytes:
+        """Create a role from its document. If it has an action more than once, the log shows the merged permission."""
+        check_role_document(request.role)
+        document = _parse(request.role)
+        await self._gate.admit(call, Action.CREATE_ROLE)
+        command = CreateRole(
+            call.caller, document.name, request.role, document.permissions, has_patterns=document.has_patterns
+        )
+        await self._gate.carry_out(call, command)
+        if document.merged:
+            in_force = {each.action: show_permission(each)[:_LOGGED_CHARACTERS_MAX] for each in document.merged}
+            log.warning("role_entries_merged", role=document.name, in_force=in_force)
+        return OK_STATUS
+
+    async def assign_role(self, call: Call, request: mq_pb2.AssignRoleRequest) -> bytes:
+        """Give a user a role."""
+        check_assignment(request, method="AssignRole")
+        await self._gate.admit(call, Action.ASSIGN_ROLE)
+        command = AssignRole(call.caller, request.username, request.role)
+        return await self._assign(call, command)
+
+    async def unassign_role(self, call: Call, request: mq_pb2.UnassignRoleRequest) -> bytes:
+        """Take a role away from a user."""
+        check_assignment(request, method="UnassignRole")
+        await self._gate.admit(call, Action.UNASSIGN_ROLE)
+        command = UnassignRole(call.caller, request.username, request.role)
+        return await self._assign(call, command)
+
+    async def _assign(self, call: Call, command: AssignRole | UnassignRole) -> bytes:
+        reply = await self._gate.propose(call, command)
+        if isinstance(reply, Refused):
+            raise _refused_assignment(reply)
+        return OK_STATUS
+
+
+def _parse(raw: str) -> RoleDocument:
+    try:
+        return parse_role_document(raw)
+    except BadRoleDocument as error:
+        raise invalid("role", error.template, *error.values) from error
+
+
+def _refused_assignment(reply: Refused) -> CallError:
+    if reply.reason is Reason.USER_NOT_FOUND:
+        return unknown_user_named(reply.subject)
+    return refusal(reply)

@@ -1,0 +1,214 @@
+"""GetMessages: leases messages and answers with their bodies, straight from the log into the encoded answer.
+
+If there is nothing to lease, nothing is written to the log (Q-8). The leader confirms that there is nothing, and hears
+which session polls (N-6). Then the call may wait for a message here, which costs no quorum round (L-9). If the caller
+leaves before it has its answer, the messages are given back (L-2).
+"""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+
+from sybline import limits
+from sybline.api.bodies import BodyReader
+from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
+from sybline.api.context import ApiParts
+from sybline.api.gate import Gate
+from sybline.api.legacy.slow_readers import Readers
+from sybline.api.polls import PollReports, polled_note
+from sybline.api.refusals import forbidden, queue_not_found, refusal
+from sybline.api.validation import check_fetch, read_mark, read_wait_ms
+from sybline.api.waiters import LongCalls
+from sybline.errors import NotApplied, SyblineError
+from sybline.replication.interface import Add
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, Checkout, PositionRange, Return
+from sybline.state_machine.replies import AnyReply, CheckedOut, Refused
+from sybline.state_machine.sizes import average_size
+from sybline.v1 import mq_pb2
+
+_NOTHING = b""  # an encoded MessageCollection without messages
+_POLLS_AGAIN_S = 5.0  # so often a waiting call counts as a poll: sooner than others forget it (N-6)
+_WITHHELD_S = 0.25  # until a call looks again at messages that only other consumers may have
+
+
+class _EarlyFetch:
+    """A waiting fetch, for `EarlyLeases`: its Checkout follows a publish into the log."""
+
+    def __init__(self, command: Checkout, deadline_s: float, wake: asyncio.Event) -> None:
+        self._command = command
+        self._deadline_s = deadline_s
+        self._wake = wake
+        self.reply: asyncio.Future[AnyReply] | None = None  # None: nothing was published
+
+    def take(self, messages: int, add: Add) -> int:
+        """Lease once, and wake the call when it is decided."""
+        if self.reply is not None:
+            return 0
+        self.reply = add(self._command, deadline_s=self._deadline_s)
+        self.reply.add_done_callback(lambda _: self._wake.set())
+        return min(messages, self._command.amount)
+
+
+class Fetching:
+    """The method GetMessages, for consumers that poll."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader, long_calls: LongCalls) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._polls = parts.polls
+        self._lease_ms = parts.settings.lease_ms
+        self._gate = gate
+        self._reports = PollReports(parts.clock)
+        self._bodies = bodies
+        self._long_calls = long_calls
+        self._readers = Readers()
+        self._giving_back: set[asyncio.Task[None]] = set()  # kept, because the loop alone would not keep them
+
+    async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:
+        """Lease ready messages, up to the amount. A repeated call begins with those that the session leases already."""
+        check_fetch(request)
+        is_repeated = read_mark(call.headers, REPEATED_KEY)
+        wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
+        queue, caller = request.queueName, call.caller
+        await self._gate.admit(call, Action.GET_MESSAGES, (queue,))
+        amount = min(request.amount, limits.FETCH_AMOUNT_MAX)
+        has_work = self._has_work(queue, caller, is_repeated=is_repeated)
+        note = b"" if has_work is None else self._note_poll(queue, caller)
+        if has_work is not None and self._machine().may_consume(queue, caller.user):
+            self._long_calls.consumers.polled(call, queue, amount)
+        answer = _NOTHING
+        if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
+            answer = await self._lease(call, queue, amount, is_repeated=is_repeated)
+        if answer or not wait_ms:
+            return answer
+        return await self._wait_and_lease(call, queue, amount, wait_ms / 1000)
+
+    async def _wait_and_lease(self, call: Call, queue: str, amount: int, wait_s: float) -> bytes:
+        """Lease messages as soon as there are some. Answer with nothing when the time is over, or this member stops.
+
+        Raises:
+            CallError: too many calls wait, or the queue was deleted.
+        """
+        now_s, ready = asyncio.get_running_loop().time, self._long_calls.ready
+        ends_s = now_s() + min(wait_s, call.remaining_s() * limits.SHARE_OF_DEADLINE)
+        with self._long_calls.opened(call.caller.user) as wake:
+            while not self._long_calls.has_ended and (left_s := ends_s - now_s()) > 0:
+                has_work = self._has_work(queue, call.caller, is_repeated=False)
+                if has_work is None:
+                    raise queue_not_found(queue)
+                if has_work:
+                    if answer := await self._lease(call, queue, amount, is_repeated=False):
+                        return answer
+                elif self._machine().ready_messages(queue):
+                    # They are withheld from this consumer (N-6), which may have been woken in place of another one.
+                    ready.look()
+                    await asyncio.sleep(_WITHHELD_S)
+                else:
+                    wake.clear()
+                    if answer := await self._wait_for_message(call, queue, amount, wake, min(left_s, _POLLS_AGAIN_S)):
+                        return answer
+                    if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
+                        with suppress(SyblineError):  # without a leader, the client's next call fails
+                            await self._gate.catch_up(call, note=note)
+        return _NOTHING
+
+    async def _wait_for_message(
+        self, call: Call, queue: str, amount: int, wake: asyncio.Event, within_s: float
+    ) -> bytes:
+        """Wait until messages are ready, or `wake` is set. Return those that were leased while they were published."""
+        command = Checkout(call.caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms())
+        fetch = _EarlyFetch(command, call.remaining_s(), wake)
+        self._long_calls.early.offer(queue, fetch.take)
+        try:
+            await self._long_calls.ready.wait_within(queue, wake, within_s)
+        except asyncio.CancelledError:
+            if fetch.reply is not None:
+                fetch.reply.add_done_callback(partial(self._give_back, call.caller, queue))
+            raise
+        finally:
+            self._long_calls.early.withdraw(queue, fetch.take)
+        if fetch.reply is None:
+            return _NOTHING
+        with suppress(NotApplied):  # then the messages are leased once they are ready
+            return await self._answer_lease(call, queue, fetch.reply, is_repeated=False)
+        return _NOTHING
+
+    async def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> bytes:
+        """Lease the ready messages, and return the encoded answer."""
+        caller = call.caller
+        # Before that version, every fetch counts as repeated.
+        knows_repeated = self._machine().version >= Checkout.fields_since["repeated"]
+        command = Checkout(
+            caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms(), is_repeated and knows_repeated
+        )
+        leasing = asyncio.create_task(self._gate.carry_out(call, command))
+        return await self._answer_lease(call, queue, leasing, is_repeated=is_repeated)
+
+    async def _answer_lease(
+        self, call: Call, queue: str, leasing: "asyncio.Future[AnyReply]", *, is_repeated: bool
+    ) -> bytes:
+        """Return the encoded answer with the messages of a lease. Give them back if the caller gets no answer."""
+        try:
+            reply = await asyncio.shield(leasing)
+            if isinstance(reply, Refused):
+                raise refusal(reply)
+            assert isinstance(reply, CheckedOut)
+            answer = await self._answer(call, reply)
+        except (asyncio.CancelledError, SyblineError):
+            if not is_repeated:  # otherwise the caller may be working on some of these messages
+                leasing.add_done_callback(partial(self._give_back, call.caller, queue))
+            raise
+        if not is_repeated and isinstance(call.context, HttpContext):
+            call.context.on_undelivered.append(partial(self._give_back, call.caller, queue, leasing))
+        return answer
+
+    async def _answer(self, call: Call, reply: CheckedOut) -> bytes:
+        if sum(each.count * average_size(each.size_bytes) for each in reply.deliveries) > limits.LARGE_ANSWER_BYTES:
+            await self._readers.wait_for_place(call)
+        return b"".join(await self._bodies.read(reply.deliveries, within_s=call.remaining_s()))
+
+    def _give_back(self, caller: Caller, queue: str, leasing: "asyncio.Future[AnyReply]") -> None:
+        """Return the messages of a fetch whose caller got no answer. If that fails, their leases expire."""
+        if leasing.cancelled() or leasing.exception() is not None:
+            return
+        reply = leasing.result()
+        if not isinstance(reply, CheckedOut) or not reply.deliveries:
+            return
+        if self._machine().version < Return.fields_since["undelivered"]:
+            return  # the next fetch of the session returns the messages
+        ranges = sorted((each.position, each.count) for each in reply.deliveries)
+        command = Return(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
+        giving_back = asyncio.create_task(self._propose(command))
+        self._giving_back.add(giving_back)
+        giving_back.add_done_callback(self._giving_back.discard)
+
+    async def _propose(self, command: Return) -> None:
+        with suppress(SyblineError):
+            await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+
+    def _note_poll(self, queue: str, caller: Caller) -> bytes:
+        """Remember the poll here, and return the note for the leader; empty: none is due."""
+        self._polls.note(queue, caller.consumer)
+        status = self._log.status()
+        if status.role == "leader":
+            return b""
+        if not self._reports.is_due(queue, caller.consumer, status.term):
+            return b""
+        return polled_note(queue, caller.consumer)
+
+    def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
+        """Return whether there is something to lease or renew, as far as this member knows; None: unknown queue."""
+        return self._machine().has_work(queue, caller.consumer, self._log.now_ms(), is_repeated=is_repeated)
+
+    async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
+        """Return whether there is something to lease or renew, after the leader confirmed the state."""
+        await self._gate.catch_up(call, note=note)
+        self._gate.check(call, Action.GET_MESSAGES, (queue,))
+        machine, caller = self._machine(), call.caller
+        has_work = self._has_work(queue, caller, is_repeated=is_repeated)
+        if has_work is None:
+            raise queue_not_found(queue)
+        if not machine.may_consume(queue, caller.user):
+            raise forbidden(Action.GET_MESSAGES, queue)
+        return has_work

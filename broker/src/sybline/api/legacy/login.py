@@ -1,0 +1,104 @@
+"""Login and LogOut. A login returns when its token is replicated or stored, so every member knows it (S-1)."""
+
+from sybline import limits
+from sybline.api.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
+from sybline.api.context import ApiParts
+from sybline.api.credentials import Credentials
+from sybline.api.dispatch import OK_STATUS
+from sybline.api.gate import Gate, require_token
+from sybline.api.refusals import invalid_login, refusal
+from sybline.api.validation import check_credentials, read_mark
+from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.commands import CloseSession, OpenSession
+from sybline.state_machine.read import Credential
+from sybline.state_machine.replies import Reason, Refused
+from sybline.util.text import trim
+from sybline.v1 import mq_pb2
+
+_NO_TOKEN = b""
+
+
+class SessionMethods:
+    """The methods Login and LogOut."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, credentials: Credentials) -> None:
+        self._gate = gate
+        self._credentials = credentials
+        self._token_ms = parts.settings.token_ms
+        self._log = parts.log
+        self._machine = parts.machine
+        self._stored = parts.stored_sessions
+
+    async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
+        """Check a password and answer with a token, in the response headers and in no other key (wire §3)."""
+        check_credentials(request)
+        is_in_log = read_mark(call.headers, IN_LOG_KEY)
+        await self._gate.catch_up(call)  # the password may have changed a moment ago
+        self._credentials.check_bootstrapped()
+        for _ in range(limits.CREDENTIAL_LOOKS_MAX):
+            began_ms = self._machine().next_begin_ms()
+            credential, password = await self._check_password(call, request)
+            token = new_token()
+            if await self._open(call, credential, began_ms, token, is_in_log=is_in_log):
+                pair = ((USERNAME_KEY, credential.username), (TOKEN_KEY, token))
+                await call.context.send_initial_metadata(pair)
+                self._credentials.renew_later(credential, password)
+                return OK_STATUS
+        raise invalid_login()
+
+    async def log_out(self, call: Call, _: mq_pb2.LogOutRequest) -> bytes:
+        """End the session; its leases return uncounted (S-5)."""
+        token_hash = require_token(call)
+        if self._stored is None or not is_outside(call.caller.consumer):
+            await self._gate.carry_out(call, CloseSession(call.caller))
+            return OK_STATUS
+        tokens, last_ms = await self._stored.tokens_of_session(token_hash)
+        # A login at this moment may still add a token.
+        tokens_ms = max(last_ms - self._log.now_ms(), self._token_ms()) if last_ms else 0
+        await self._gate.carry_out(call, CloseSession(call.caller, tokens_ms=tokens_ms))
+        await self._stored.delete(tokens)
+        return OK_STATUS
+
+    async def _check_password(self, call: Call, request: mq_pb2.Credentials) -> tuple[Credential, str]:
+        """Return the user's credential, and the password in the spelling that is stored."""
+        username = trim(request.username)  # no user has white space in its name, but a Secret may end with a line break
+        credential = self._credentials.of(username)
+        password = await self._credentials.find_right(call, username, request.password, credential)
+        if credential is None or password is None:
+            raise self._credentials.failed_login(call, username, credential, request.password)
+        self._credentials.succeeded(call, username)
+        return credential, password
+
+    async def _open(self, call: Call, credential: Credential, began_ms: int, token: str, *, is_in_log: bool) -> bool:
+        """Open a session and return True; False: the password was changed meanwhile, so it must be checked again.
+
+        `is_in_log`: it is kept in the log although there may be a store.
+        """
+        older_hash = _older_token_hash(call, credential.username)
+        if self._stored is not None and self._stored.is_in_use and not is_in_log:
+            return await self._stored.open(
+                credential.username, began_ms, hash_token(token), self._token_ms(), older_hash
+            )
+        command = OpenSession(
+            credential.username,
+            credential.epoch,
+            hash_token(token),
+            new_consumer(),
+            self._token_ms(),
+            older_hash,
+        )
+        reply = await self._gate.propose(call, command)
+        if isinstance(reply, Refused):
+            if reply.reason is Reason.INVALID_LOGIN:
+                return False
+            raise refusal(reply)
+        return True
+
+
+def _older_token_hash(call: Call, username: str) -> bytes:
+    """Return the hash of the token to resume, if the caller shows an older pair of the same user (S-6)."""
+    if call.headers.get(USERNAME_KEY) != username:
+        return _NO_TOKEN
+    token = call.headers.get(TOKEN_KEY)
+    return _NO_TOKEN if token is None else hash_token(token)

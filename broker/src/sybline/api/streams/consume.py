@@ -1,0 +1,433 @@
+"""The method Consume of sybline.v1.Streams: messages out by credit, answers in by ranges (T-3 to T-5).
+
+Each stream opens a session of its own, so it is a consumer like any other, and leases are in the log. Leases are short
+and prolonged while the stream lives, so a member that dies keeps no message for long.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from sybline import limits
+from sybline.api.bodies import BodyReader
+from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.gate import Gate
+from sybline.api.preauth import read_request
+from sybline.api.refusals import queue_not_found, refusal
+from sybline.api.validation import check_queue_name, invalid
+from sybline.api.waiters import LongCalls
+from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.errors import NoLeader, NotApplied, Overloaded, SyblineError
+from sybline.replication.interface import Add
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    AnyCommand,
+    Caller,
+    Checkout,
+    CloseSession,
+    Discard,
+    OpenSession,
+    PositionRange,
+    Renew,
+    Return,
+    Settle,
+)
+from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Refused, Settled
+from sybline.util.large_field import LargeField
+from sybline.util.tasks import note_outcome
+from sybline.v1 import streams_pb2 as pb
+
+LEASE_MS: Final = 15_000  # after the death of a member, its messages go to other consumers within so long
+RENEW_S: Final = 4.0
+DISK_S: Final = LEASE_MS / 1000  # in which the disk must bring the bodies of a lease; otherwise they go elsewhere
+FRAME_BYTES: Final = 1 * limits.MIB  # of bodies in one lease, at least one message
+CREDIT_MAX: Final = 10_000  # messages without an answer
+_ANSWERS_IN_HAND_MAX: Final = 64  # requests
+_CLOSE_S: Final = 2.0  # how long the end of a stream waits for the client, and until its session has ended
+_AGAIN_S: Final = 0.5  # until a command that was definitely not applied is proposed again
+_BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
+_Answers = tuple["asyncio.Task[AnyReply]", ...]  # of one request, on their way into the log
+
+
+class _Lease(NamedTuple):
+    """A Checkout whose messages were not sent to the client yet."""
+
+    reply: "asyncio.Future[AnyReply]"
+    amount: int  # it leases at most so many messages
+    is_early: bool  # it went into the log with the messages that it is to lease
+
+
+class ConsumeStream:
+    """One open stream."""
+
+    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader, long_calls: LongCalls, call: Call) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._gate = gate
+        self._bodies = bodies
+        self._ready = long_calls.ready
+        self._early = long_calls.early
+        self._late = long_calls.answers
+        self._directory = long_calls.consumers
+        self._call = call
+        self._clock = parts.clock
+        self._queue = ""
+        self._consumer = Caller("", b"")
+        self._credit = 0
+        self._prefetch = 0  # credit and unacked messages when the client last granted credit
+        self._credit_bytes: int | None = None  # None: no limit
+        self._unanswered = 0  # messages that the client has
+        self._leases: deque[_Lease] = deque()  # in the order in which they were proposed
+        self._is_measuring = False  # messages leave, and the credit for bytes still contains theirs
+        self._answers: deque[_Answers] = deque()
+        self._answered = self._too_late = 0
+        self._is_read = False  # the client sends no more
+        self._is_keepalive_due = False  # the client has sent a keepalive, and waits for a response
+        self._ending = asyncio.Event()  # no further message is leased
+        self._wake = asyncio.Event()
+        self._room = asyncio.Event()  # for further answers
+
+    async def serve(self, ending: asyncio.Event) -> None:
+        """Deliver messages until the client ends the stream; once `ending` is set, only take answers.
+
+        Raises:
+            CallError, SyblineError: the stream cannot go on.
+        """
+        self._ending = ending
+        first = self._parse(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
+        self._queue = first.queue
+        self._credit_bytes = 0 if first.credit_bytes else None
+        check_queue_name(first.queue, field="queue")
+        await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
+        if self._machine().version < Renew.since:  # refused with the members that are too old, or the version rises
+            await self._propose(Renew(self._call.caller, self._queue, LEASE_MS))
+        tasks: list[asyncio.Task[None]] = []
+        is_broken = False
+        try:
+            await self._open_consumer()
+            self._directory.stream_opened(self._call, self._queue, self._consumer.consumer, lambda: self._prefetch)
+            reading = asyncio.create_task(self._read(first))
+            reading.add_done_callback(lambda _: self._end_reading())
+            watching = asyncio.create_task(self._watch())
+            keeping = asyncio.create_task(self._keep())
+            keeping.add_done_callback(lambda _: ending.set())  # it failed: nothing prolongs the leases any more
+            tasks += (reading, keeping, watching)
+            for task in tasks:
+                task.add_done_callback(note_outcome)
+            await self._deliver()
+            reading.result()
+            if self._unanswered and not ending.is_set():
+                await self._check_connection()
+            if keeping.done():
+                keeping.result()
+        except (asyncio.CancelledError, grpc.aio.InternalError):
+            # The client is gone without a word, unless this member stops and cuts off what is still open.
+            is_broken = not ending.is_set()
+            raise
+        finally:
+            for lease in self._leases:
+                lease.reply.cancel()
+            for task in tasks:
+                task.cancel()
+            self._directory.stream_closed(self._queue, self._consumer.consumer)
+            self._ready.forget(self._queue, self._wake)
+            self._early.withdraw(self._queue, self._lease_early)
+            closing = asyncio.create_task(self._close(is_broken=is_broken))
+            _closing.add(closing)
+            closing.add_done_callback(_closing.discard)
+        # Messages are back when the client hears of the end; but while all members stop, nothing is committed any more.
+        await asyncio.wait((closing,), timeout=_CLOSE_S)
+
+    async def _check_connection(self) -> None:
+        """Make sure that the client has ended the stream, and that its connection did not break.
+
+        gRPC ends the reading in both cases, and cancels this call only a moment after a connection broke. But a write
+        fails at once then. So a message that kills its consumers is a failed attempt each time (N-5).
+
+        Raises:
+            InternalError: the connection is broken.
+        """
+        with suppress(TimeoutError):  # the client does not read
+            async with asyncio.timeout(_CLOSE_S):
+                await self._call.context.write(b"")
+
+    # --- the consumer ---
+    async def _open_consumer(self) -> None:
+        """Open the session that leases for this stream. No client gets its token."""
+        credential = self._machine().credential(self._call.caller.user)
+        epoch = 0 if credential is None else credential.epoch  # refused then: the user is gone
+        command = OpenSession(
+            self._call.caller.user, epoch, hash_token(new_token()), new_consumer(), limits.STREAM_SESSION_MS
+        )
+        self._consumer = Caller(command.username, command.consumer)
+        reply = await self._propose(command)
+        if isinstance(reply, Refused):
+            raise refusal(reply)
+
+    async def _watch(self) -> None:
+        await self._ending.wait()
+        self._ready.forget(self._queue, self._wake)  # otherwise this stream is woken in place of one that delivers
+        self._ready.look()  # it may have been woken just now
+        self._wake.set()
+
+    async def _keep(self) -> None:
+        """Prolong the leases. Bring no further message once the session that began this, or the leader, is gone."""
+        while True:
+            await asyncio.sleep(RENEW_S)
+            # A member that is cut off from the others never hears of a new message.
+            if not (self._may_fetch() and await self._log.wait_for_leader(deadline_s=limits.LEADER_WAIT_S)):
+                self._ending.set()
+            if self._unanswered:
+                with suppress(SyblineError):  # the next one may succeed, and otherwise the leases end
+                    await self._log.propose(Renew(self._consumer, self._queue, LEASE_MS), deadline_s=RENEW_S)
+
+    def _may_fetch(self) -> bool:
+        """Return whether the session that began this stream lives and may fetch. Its consumer may answer either way."""
+        return self._machine().authorise(self._call.caller, Action.GET_MESSAGES, (self._queue,)) is None
+
+    async def _close(self, *, is_broken: bool) -> None:
+        with suppress(SyblineError):  # the session, and the leases before it, end by themselves
+            await self._propose(CloseSession(self._consumer, is_broken))
+
+    async def _propose(self, command: AnyCommand) -> AnyReply:
+        log = self._late if isinstance(command, Settle) else self._log
+        return await log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+
+    async def _propose_patiently(self, command: AnyCommand) -> AnyReply:
+        """Replicate a command. While there is no leader or no room for it, try for as long as the leases last.
+
+        Otherwise each pause of the cluster would end all streams, and their messages would be delivered again.
+        """
+        ends_s = self._clock.monotonic_s() + LEASE_MS / 1000
+        while True:
+            try:
+                return await self._propose(command)
+            except (NoLeader, Overloaded):
+                if self._clock.monotonic_s() >= ends_s:
+                    raise
+            await asyncio.sleep(_AGAIN_S)
+
+    # --- what the client sends ---
+    async def _read(self, request: pb.ConsumeRequest) -> None:
+        while True:
+            self._take(request)
+            self._wake.set()
+            while len(self._answers) >= _ANSWERS_IN_HAND_MAX:
+                self._room.clear()
+                await self._room.wait()
+            raw = await self._call.context.read()
+            if raw is grpc.aio.EOF:  # type: ignore[comparison-overlap]  # it has no type
+                return
+            request = self._parse(raw)
+
+    def _end_reading(self) -> None:
+        self._is_read = True
+        self._wake.set()
+
+    def _parse(self, raw: bytes) -> pb.ConsumeRequest:
+        if raw is grpc.aio.EOF:  # type: ignore[comparison-overlap]  # it has no type
+            raise invalid("queue", "the first request must name a queue")
+        try:
+            return pb.ConsumeRequest.FromString(raw)
+        except DecodeError as error:
+            raise invalid("request", "request is malformed") from error
+
+    def _take(self, request: pb.ConsumeRequest) -> None:
+        done, returned, rejected = map(_ranges, (request.done, request.returned, request.rejected))
+        messages = sum(each.count for each in (*done, *returned, *rejected))
+        if messages > CREDIT_MAX:
+            raise invalid("ranges", "answers to {} messages exceed the limit of {}", messages, CREDIT_MAX)
+        self._unanswered = max(0, self._unanswered - messages)
+        self._credit += request.credit
+        if request.credit:
+            self._prefetch = self._credit + self._unanswered
+        if self._credit + self._unanswered > CREDIT_MAX:
+            text = "credit for {} messages without an answer exceeds the limit of {}"
+            raise invalid("credit", text, self._credit + self._unanswered, CREDIT_MAX)
+        if self._credit_bytes is not None:
+            self._credit_bytes += request.credit_bytes
+        elif request.credit_bytes:
+            raise invalid("credit_bytes", "credit for bytes must begin with the first request")
+        commands: list[AnyCommand] = []
+        if done:
+            commands.append(Settle(self._consumer, self._queue, done, batch=True))
+        if returned:
+            delays_ms = _delays_ms(request, returned)
+            commands.append(Return(self._consumer, self._queue, returned, batch=True, delays_ms=delays_ms))
+        if rejected:
+            commands.append(Discard(self._consumer, self._queue, rejected))
+        replies = tuple(asyncio.create_task(self._propose_patiently(command)) for command in commands)
+        for reply in replies:
+            reply.add_done_callback(note_outcome)
+            reply.add_done_callback(lambda _: self._wake.set())
+        self._answers.append(replies)
+        self._is_keepalive_due |= request.keepalive
+
+    # --- what it gets ---
+    async def _deliver(self) -> None:
+        is_told = False
+        while not (self._is_read and not self._answers):
+            self._wake.clear()
+            is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
+            response = self._confirm()
+            deliveries = self._take_leased()
+            self._is_measuring = self._credit_bytes is not None and bool(deliveries)
+            self._lease_ready()  # the next lease is on its way while these bodies leave
+            if deliveries:
+                await self._send(response, deliveries)
+                continue
+            if self._ending.is_set() and not self._leases and not is_told:
+                response.ending = is_told = True
+            if is_keepalive or response.ByteSize():
+                await self._call.context.write(response.SerializeToString())
+                continue
+            await self._wake.wait()
+
+    def _confirm(self) -> pb.ConsumeResponse:
+        """Return a response with the answers that were stored since the last one."""
+        response = pb.ConsumeResponse()
+        while self._answers and all(reply.done() for reply in self._answers[0]):
+            replies = self._answers.popleft()
+            self._room.set()
+            self._answered += 1
+            for reply in replies:
+                result = reply.result()
+                if isinstance(result, Refused):
+                    raise refusal(result)
+                if isinstance(result, Settled):
+                    self._too_late += sum(failure.count for failure in result.failed)
+            if replies:
+                response.answered = self._answered
+                response.answered_too_late = self._too_late
+        return response
+
+    def _free_credit(self) -> int:
+        """Return how many messages this stream can lease besides those that it is leasing."""
+        if self._ending.is_set() or self._is_read:
+            return 0
+        if self._credit_bytes is not None and (self._credit_bytes <= 0 or self._leases or self._is_measuring):
+            return 0  # how many bytes may follow is known when those of the last lease have left
+        return self._credit - sum(lease.amount for lease in self._leases)
+
+    def _lease_ready(self) -> None:
+        """Lease the ready messages, or wait for some. One such lease at a time leaves most messages in few pieces."""
+        free = self._free_credit()
+        if free <= 0:
+            return
+        self._early.offer(self._queue, self._lease_early)
+        if not all(lease.is_early for lease in self._leases):
+            return
+        ready = self._machine().ready_messages(self._queue)
+        if ready is None:
+            raise queue_not_found(self._queue)
+        if not ready:
+            self._ready.forget(self._queue, self._wake)
+            self._ready.wait(self._queue, self._wake)
+        elif not self._may_fetch():
+            self._ending.set()
+        else:
+            # More may be ready when this is applied. But some credit stays, for messages that are published meanwhile.
+            amount = min(free, max(ready, free // 2), limits.FETCH_AMOUNT_MAX)
+            reply = asyncio.create_task(self._propose_patiently(self._checkout(amount)))
+            self._expect(_Lease(reply, amount, is_early=False))
+
+    def _lease_early(self, messages: int, add: Add) -> int:
+        """Lease messages that are just being published; see `EarlyLeases`."""
+        amount = min(messages, self._free_credit(), limits.FETCH_AMOUNT_MAX)
+        if amount <= 0 or not self._may_fetch():
+            return 0
+        reply = add(self._checkout(amount), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        self._expect(_Lease(reply, amount, is_early=True))
+        return amount
+
+    def _checkout(self, amount: int) -> Checkout:
+        bytes_max = FRAME_BYTES if self._credit_bytes is None else min(FRAME_BYTES, self._credit_bytes)
+        return Checkout(self._consumer, self._queue, amount, bytes_max, LEASE_MS)
+
+    def _expect(self, lease: _Lease) -> None:
+        lease.reply.add_done_callback(note_outcome)
+        lease.reply.add_done_callback(lambda _: self._wake.set())
+        self._leases.append(lease)
+
+    def _take_leased(self) -> Sequence[Delivery]:
+        """Return the messages of the next lease that has some; (): there is none yet."""
+        while self._leases and self._leases[0].reply.done():
+            deliveries = self._leased(self._leases.popleft())
+            if deliveries:
+                return deliveries
+        return ()
+
+    def _leased(self, lease: _Lease) -> Sequence[Delivery]:
+        try:
+            reply = lease.reply.result()
+        except NotApplied:
+            if lease.is_early:
+                return ()  # the messages are leased once they are ready
+            raise
+        if isinstance(reply, Refused):
+            raise refusal(reply)
+        assert isinstance(reply, CheckedOut)
+        messages = sum(each.count for each in reply.deliveries)
+        self._credit -= messages
+        self._unanswered += messages
+        return reply.deliveries
+
+    async def _send(self, response: pb.ConsumeResponse, deliveries: Sequence[Delivery]) -> None:
+        gone = sum(each.count for each in deliveries)  # messages whose bodies were deleted meanwhile
+        deliveries, facts = self._machine().dead_letters(self._queue, deliveries)
+        async for columns in self._bodies.read_columns(deliveries, within_s=DISK_S):
+            gone -= sum(columns.counts)
+            if self._credit_bytes is not None:
+                self._credit_bytes -= sum(map(len, columns.bodies))
+            columns.fill(response, facts, self._clock.wall_ms() - self._log.now_ms())
+            await self._call.context.write(_BODIES.encode(response, columns.bodies))
+            response = pb.ConsumeResponse()
+        self._credit += gone  # the client cannot answer them
+        self._unanswered = max(0, self._unanswered - gone)
+
+
+_closing: set["asyncio.Task[None]"] = set()  # of streams that broke; the loop alone would not keep them
+
+
+def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
+    ids = ranges.ids
+    if not ids:
+        return ()
+    if len(ids) > CREDIT_MAX:
+        raise invalid("ranges", "{} ids exceed the limit of {}", len(ids), CREDIT_MAX)
+    counts: Sequence[int] = ranges.counts or [1] * len(ids)
+    if len(counts) != len(ids) or not min(counts):
+        raise invalid("ranges", "{} ids and {} counts do not fit", len(ids), len(ranges.counts))
+    ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
+    if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
+        raise invalid("ranges", "a message is answered twice")
+    for one in ranges_:
+        if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
+            text = "no queue has {} messages with ids from {} on"
+            raise invalid("ranges", text, one.count, one.position)
+    return tuple(ranges_)
+
+
+def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
+    """Return the delay of each range of returned messages; (): there is none."""
+    delays_ms, ids = request.return_delays_ms, request.returned.ids
+    if not any(delays_ms):
+        return ()
+    if len(delays_ms) != len(ids):
+        raise invalid("return_delays_ms", "{} ids and {} delays do not fit", len(ids), len(delays_ms))
+    if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
+        text = "delay of {} ms exceeds the limit of {}"
+        raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
+    delays = dict(zip(ids, delays_ms, strict=True))
+    return tuple(delays[each.position] for each in returned)
+
+
+def _position(ranged: PositionRange) -> int:
+    return ranged.position

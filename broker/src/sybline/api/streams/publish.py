@@ -1,0 +1,235 @@
+"""The method Publish of sybline.v1.Streams: frames of messages in, cumulative confirms out (T-1, T-2).
+
+A frame becomes one command (`publish_frame.py`). Frames are proposed in order, up to FRAMES_IN_HAND_MAX and
+FRAMES_IN_HAND_BYTES_MAX at a time; then the stream is not read, so its client waits.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import accumulate
+from typing import Final
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from sybline import limits
+from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.error_texts import CallError
+from sybline.api.legacy.publish import refuse_messages
+from sybline.api.refusals import refusal
+from sybline.api.streams.publish_frame import FrameContent, RefusedMessages, read_frame
+from sybline.api.validation import invalid
+from sybline.errors import SyblineError
+from sybline.state_machine.commands import EnqueueFrame
+from sybline.state_machine.replies import AnyReply, PartlyEnqueued, Reason, Refused
+from sybline.util.large_field import LargeField
+from sybline.util.tasks import note_outcome
+from sybline.v1 import streams_pb2 as pb
+
+PRODUCER_BYTES_MAX: Final = 64
+SEQUENCE_MAX: Final = (1 << 63) - 1
+_BODIES: Final = LargeField(pb.PublishRequest, "bodies")
+
+
+class _Frame:
+    """A frame that was read and is not confirmed yet."""
+
+    __slots__ = ("answer", "bytes", "first", "last", "refused", "rows")
+
+    def __init__(self, first: int, content: FrameContent, bytes_: int) -> None:
+        self.first = first
+        self.bytes = bytes_
+        self.rows = content.rows
+        self.last = first + sum(row.count for row in content.rows) - 1
+        self.refused = content.refused
+        self.answer: asyncio.Future[AnyReply]
+
+    def refusals(self, reply: AnyReply) -> list[RefusedMessages]:
+        """Return all messages that are not stored, in order."""
+        if not isinstance(reply, PartlyEnqueued):
+            return self.refused
+        reasons = {each.key_number: refusal(each.refused) for each in reply.keys}
+        stored = {each.key_number: each.stored for each in reply.keys}
+        firsts = accumulate((row.count for row in self.rows), initial=self.first)
+        known = {each.first for each in self.refused}
+        found = []
+        for first, row in zip(firsts, self.rows, strict=False):
+            number = row.key_number
+            if number not in reasons or first in known:
+                continue
+            here = min(stored[number], row.count)
+            stored[number] -= here
+            if here < row.count:
+                found.append(RefusedMessages(first + here, row.count - here, reasons[number]))
+        return sorted([*self.refused, *found], key=lambda each: each.first)
+
+
+class PublishStream:
+    """One open stream."""
+
+    def __init__(self, parts: ApiParts, call: Call) -> None:
+        self._log = parts.log
+        self._body_bytes_max = parts.body_bytes_max
+        self._call = call
+        self._frames: deque[_Frame] = deque()
+        self._last = 0  # sequence of the last message that was read
+        self._confirmed = 0  # … and of the last one that is stored
+        self._news = asyncio.Event()  # a frame was read, or no further one is
+        self._room = asyncio.Event()
+        self._is_read = False  # no further frame comes
+
+    async def serve(self, ending: asyncio.Event) -> None:
+        """Take frames until the client or `ending` ends the stream, and confirm all that were taken.
+
+        Raises:
+            CallError, SyblineError: the stream cannot go on. Messages without a confirm have to be sent again.
+        """
+        reading = asyncio.create_task(self._read())
+        reading.add_done_callback(note_outcome)
+        watching = asyncio.create_task(ending.wait())
+        for task in (reading, watching):
+            task.add_done_callback(lambda _: self._end_reading())
+        try:
+            await self._confirm()
+            if reading.done():
+                reading.result()
+        finally:
+            self._end_reading()
+            watching.cancel()
+            for frame in self._frames:
+                frame.answer.cancel()
+
+    def _end_reading(self) -> None:
+        """Take no further frame.
+
+        The read that is under way is not cancelled, because gRPC never frees a frame that arrives after that. It ends
+        with the call.
+        """
+        self._is_read = True
+        self._news.set()
+        self._room.set()
+
+    async def _read(self) -> None:
+        while not self._is_read:
+            raw = await self._call.context.read()
+            if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
+                return
+            self._take(raw)
+            del raw  # up to 4 MiB, and the next frame may come much later
+            while self._is_full() and not self._is_read:
+                self._room.clear()
+                await self._room.wait()
+
+    def _is_full(self) -> bool:
+        frames = self._frames
+        if len(frames) >= limits.FRAMES_IN_HAND_MAX:
+            return True
+        return sum(frame.bytes for frame in frames) >= limits.FRAMES_IN_HAND_BYTES_MAX
+
+    def _take(self, raw: bytes) -> None:
+        closed = refuse_messages(self._log)
+        if closed is not None:
+            raise closed
+        try:
+            request, data, start, end = _BODIES.decode(raw)
+        except DecodeError as error:
+            raise invalid("frame", "frame is malformed") from error
+        if len(raw) > limits.MESSAGE_BYTES_MAX and not _is_single_message(request, len(raw)):
+            raise invalid(
+                "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
+            )
+        first = self._check_numbers(request)
+        content = read_frame(request, memoryview(data)[start:end], first, self._body_bytes_max)
+        frame = _Frame(first, content, len(raw))
+        if frame.last > SEQUENCE_MAX:
+            raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
+        command = EnqueueFrame(
+            self._call.caller,
+            content.keys,
+            tuple(content.runs),
+            content.bodies,
+            producer=request.producer,
+            sequence=frame.last,
+            after=first - 1,
+            headers=content.headers,
+            sizes=content.own_sizes,
+        )
+        self._last = frame.last
+        frame.answer = self._log.begin(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        frame.answer.add_done_callback(note_outcome)
+        self._frames.append(frame)
+        self._news.set()
+
+    def _check_numbers(self, request: pb.PublishRequest) -> int:
+        """Return the number of the frame's first message."""
+        if len(request.producer) > PRODUCER_BYTES_MAX:
+            text = "producer of {} bytes exceeds the limit of {}"
+            raise invalid("producer", text, len(request.producer), PRODUCER_BYTES_MAX)
+        if not request.producer:
+            return self._last + 1
+        if not request.sequence or (self._last and request.sequence != self._last + 1):
+            raise invalid("sequence", "sequence must be {}, not {}", self._last + 1, request.sequence)
+        return request.sequence
+
+    async def _confirm(self) -> None:
+        frames = self._frames
+        while frames or not self._is_read:
+            refused: list[RefusedMessages] = []
+            confirmed = 0
+            while frames and frames[0].answer.done():
+                try:
+                    reply = self._reply_to(frames[0])
+                except (CallError, SyblineError):
+                    if confirmed:
+                        break  # the client first needs the answers for stored messages
+                    raise
+                frame = frames.popleft()
+                refused += frame.refusals(reply)
+                confirmed = frame.last
+            if confirmed:
+                self._confirmed = confirmed
+                self._room.set()
+                await self._call.context.write(_encode(confirmed, refused))
+            elif frames:
+                with suppress(SyblineError):  # `_reply_to` raises it
+                    await frames[0].answer
+            else:
+                self._news.clear()
+                await self._news.wait()
+
+    def _reply_to(self, frame: _Frame) -> AnyReply:
+        """Return the reply to a frame, or raise the error that ends the stream."""
+        reply = frame.answer.result()
+        if not isinstance(reply, Refused):
+            return reply
+        if reply.reason is Reason.FRAME_MISSING and self._confirmed:
+            # The frame overtook the first one of its producer, which had to be proposed again while the leader changed.
+            # Members know the producer by now. Otherwise the client would send under another name what may be stored.
+            reply = Refused(reply.reason, values=(self._confirmed, *reply.values[1:]))
+        raise refusal(reply)
+
+
+def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
+    """Return whether a frame holds one message and nothing else. The body limit applies to it, not that of frames."""
+    if len(request.sizes) != 1 or len(request.routing_keys) != 1:
+        return False
+    return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
+
+
+def _encode(confirmed: int, refused: Sequence[RefusedMessages]) -> bytes:
+    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, refused)).SerializeToString()
+
+
+def _show(refused: RefusedMessages) -> pb.PublishRefusal:
+    why = refused.why
+    return pb.PublishRefusal(
+        sequence=refused.first,
+        count=refused.messages,
+        code=why.code,
+        reason=why.reason,
+        text=why.text,
+        retry_after_ms=round((why.retry_after_s or 0.0) * 1000),
+    )

@@ -1,0 +1,222 @@
+"""The content of one frame of a publish stream: its columns, checked, and what of it goes into the log.
+
+A frame costs hardly more with many messages than with few, because its columns are checked and joined in C. A message
+that is malformed by itself is refused alone (T-1); columns that do not fit together end the stream.
+"""
+
+from array import array
+from collections.abc import Container, Sequence
+from itertools import accumulate, chain, groupby, repeat
+from operator import attrgetter, mul
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.api.error_texts import CallError, forget_origin
+from sybline.api.validation import check_body_size, invalid
+from sybline.state_machine.commands import EnqueueRun
+from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers
+from sybline.state_machine.sizes import OWN_SIZES
+from sybline.util.binary import NUMBERS, column_bytes
+from sybline.v1 import streams_pb2 as pb
+
+_ROW_MESSAGES: Final = 8  # with fewer messages in each row, their sizes take less room one by one
+_key_number = attrgetter("key_number")
+_size_bytes = attrgetter("size_bytes")
+ROUTING_KEYS_MAX: Final = 1_000  # of a frame: members keep the refusals of the latest frames, one for each key
+
+
+class RefusedMessages(NamedTuple):
+    """Messages of a frame that are not stored."""
+
+    first: int  # sequence
+    messages: int
+    why: CallError
+
+
+class FrameContent(Struct, frozen=True):
+    """A frame that was read."""
+
+    keys: tuple[str, ...]
+    rows: list[EnqueueRun]  # as they came
+    refused: list[RefusedMessages]  # malformed ones, in order; the state machine does not get them
+    runs: list[EnqueueRun]  # the others, as they are stored
+    own_sizes: bytes  # column: see `EnqueueFrame.sizes`
+    bodies: memoryview
+    headers: HeaderColumns
+
+
+class _Headers(NamedTuple):
+    """The headers of a frame, encoded, and why a set is refused."""
+
+    sets: list[bytes]
+    errors: dict[int, CallError]  # by place in `sets`
+    numbers: Sequence[int]  # of each row: place in `sets`
+
+
+def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_bytes_max: int) -> FrameContent:
+    """Return the content of a frame with these bodies, whose first message has the sequence `first`.
+
+    Raises:
+        CallError: the columns do not describe messages.
+    """
+    keys = tuple(request.routing_keys[:])
+    _check_keys(keys)
+    rows = _read_rows(request, len(bodies))
+    has_headers = request.headers or request.header_numbers
+    headers = _read_headers(request, len(rows)) if has_headers else None
+    refused = _refuse_messages(first, rows, headers, body_bytes_max)
+    kept: Sequence[int] = range(len(rows))
+    runs = rows
+    if refused:
+        kept = _kept_rows(first, rows, refused)
+        runs, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
+    columns = NO_HEADERS
+    if headers is not None:
+        columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
+    return FrameContent(keys, rows, refused, *join_rows(runs), bodies, columns)
+
+
+def _check_keys(keys: Sequence[str]) -> None:
+    """Refuse keys that take too much memory. The state machine refuses unknown ones, each by itself."""
+    if len(keys) > ROUTING_KEYS_MAX:
+        raise invalid("routing_keys", "frame of {} routing keys exceeds the limit of {}", len(keys), ROUTING_KEYS_MAX)
+    longest = max(map(len, keys), default=0)
+    if longest > limits.QUEUE_NAME_BYTES_MAX:
+        text = "routing key of {} characters exceeds the limit of {} bytes"
+        raise invalid("routing_keys", text, longest, limits.QUEUE_NAME_BYTES_MAX)
+
+
+def _read_rows(request: pb.PublishRequest, bodies_bytes: int) -> list[EnqueueRun]:
+    sizes = request.sizes[:]  # as lists, because protobuf's columns are slow to read again and again
+    rows = len(sizes)
+    numbers = request.key_numbers[:] or [0] * rows
+    counts = request.counts[:] or [1] * rows
+    if not rows or len(numbers) != rows or len(counts) != rows:
+        raise invalid("sizes", "columns of {}, {} and {} rows do not fit", rows, len(numbers), len(counts))
+    if max(numbers) >= len(request.routing_keys):
+        raise invalid("key_numbers", "there is no routing key of number {}", max(numbers))
+    if not min(counts):
+        raise invalid("counts", "a row must have messages")
+    if sum(counts) > limits.BATCH_MESSAGES_MAX:
+        raise invalid("counts", "frame of {} messages exceeds the limit of {}", sum(counts), limits.BATCH_MESSAGES_MAX)
+    if sum(map(mul, counts, sizes)) != bodies_bytes:
+        text = "bodies have {} bytes, and the sizes add up to {}"
+        raise invalid("bodies", text, bodies_bytes, sum(map(mul, counts, sizes)))
+    return list(map(EnqueueRun, numbers, counts, sizes))
+
+
+# --- headers ---
+def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
+    found = request.headers
+    if len(found) > limits.HEADER_SETS_MAX:
+        text = "frame of {} different headers exceeds the limit of {}"
+        raise invalid("headers", text, len(found), limits.HEADER_SETS_MAX)
+    numbers: Sequence[int] = request.header_numbers or [0] * rows
+    if len(numbers) != rows:
+        raise invalid("header_numbers", "columns of {} and {} rows do not fit", rows, len(numbers))
+    if max(numbers) >= len(found):
+        raise invalid("header_numbers", "there are no headers of number {}", max(numbers))
+    sets = [each.SerializeToString() for each in found]
+    errors: dict[int, CallError] = {}
+    for place, (headers, encoded) in enumerate(zip(found, sets, strict=True)):
+        try:
+            _check_headers(headers, len(encoded))
+        except CallError as error:
+            errors[place] = forget_origin(error)
+    return _Headers(sets, errors, numbers)
+
+
+def _check_headers(headers: pb.Headers, size: int) -> None:
+    texts, data = headers.texts, headers.data
+    if size > limits.HEADERS_BYTES_MAX:
+        raise invalid("headers", "headers of {} bytes exceed the limit of {}", size, limits.HEADERS_BYTES_MAX)
+    if "" in texts or "" in data:
+        raise invalid("headers", "a header must have a name")
+    if size > limits.HEADER_NAME_BYTES_MAX:  # otherwise all names are short, and there are few
+        if len(texts) + len(data) > limits.HEADERS_MAX:
+            text = "{} headers of a message exceed the limit of {}"
+            raise invalid("headers", text, len(texts) + len(data), limits.HEADERS_MAX)
+        longest = max(len(name.encode()) for name in (*texts, *data))
+        if longest > limits.HEADER_NAME_BYTES_MAX:
+            text = "name of a header of {} bytes exceeds the limit of {}"
+            raise invalid("headers", text, longest, limits.HEADER_NAME_BYTES_MAX)
+    if texts and data:
+        twice = next((name for name in texts if name in data), None)
+        if twice is not None:
+            raise invalid("headers", "header {} has two values", twice)
+
+
+# --- messages that are refused ---
+def _refuse_messages(
+    first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, body_bytes_max: int
+) -> list[RefusedMessages]:
+    """Return the messages whose headers are malformed, and those that are empty or too large."""
+    sizes = [row.size_bytes for row in rows]
+    largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
+    if min(sizes) and largest <= body_bytes_max and (headers is None or not headers.errors):
+        return []
+    refused = []
+    for at, row in enumerate(rows):
+        error = _refuse_row(row.size_bytes, at, headers, body_bytes_max)
+        if error is not None:
+            refused.append(RefusedMessages(first, row.count, error))
+        first += row.count
+    return refused
+
+
+def _refuse_row(size: int, at: int, headers: _Headers | None, body_bytes_max: int) -> CallError | None:
+    if headers is not None and size:
+        number = headers.numbers[at]
+        if number in headers.errors:
+            return headers.errors[number]
+        size += len(headers.sets[number])
+    try:
+        check_body_size(size, body_bytes_max)
+    except CallError as error:
+        return forget_origin(error)
+    return None
+
+
+def _kept_rows(first: int, rows: Sequence[EnqueueRun], refused: Sequence[RefusedMessages]) -> list[int]:
+    """Return the places of the rows that are not refused."""
+    gone = {each.first for each in refused}
+    firsts = accumulate((row.count for row in rows), initial=first)
+    return [at for at, first in zip(range(len(rows)), firsts, strict=False) if first not in gone]
+
+
+def _bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]) -> memoryview:
+    """Return the bodies of the rows that are kept."""
+    parts: list[memoryview] = []
+    offset = 0
+    for at, row in enumerate(rows):
+        size = row.count * row.size_bytes
+        if at in kept:
+            parts.append(bodies[offset : offset + size])
+        offset += size
+    return memoryview(b"".join(parts))
+
+
+def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:
+    """Return rows as runs, as few as possible, and the sizes of messages that share a run but no size."""
+    if len(rows) == 1:
+        return [rows[0]], b""
+    runs: list[EnqueueRun] = []
+    own_sizes = array(NUMBERS)
+    for number, group in groupby(rows, _key_number):
+        of_key = list(group)
+        messages = sum([row.count for row in of_key])
+        if len(of_key) == 1 or messages >= _ROW_MESSAGES * len(of_key):
+            for size, same in groupby(of_key, _size_bytes):
+                runs.append(EnqueueRun(number, sum(row.count for row in same), size))
+            continue
+        sizes = [row.size_bytes for row in of_key]
+        if messages > len(of_key):
+            sizes = list(chain.from_iterable(repeat(row.size_bytes, row.count) for row in of_key))
+        if min(sizes) == max(sizes):
+            runs.append(EnqueueRun(number, messages, sizes[0]))
+        else:
+            own_sizes.extend(sizes)
+            runs.append(EnqueueRun(number, messages, OWN_SIZES | sum(sizes) // messages))
+    return runs, column_bytes(own_sizes)

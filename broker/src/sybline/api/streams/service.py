@@ -1,0 +1,79 @@
+"""The service sybline.v1.Streams: streams that live until the client, their age or a stop of the member ends them."""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import grpc
+
+from sybline import limits
+from sybline.api.bodies import BodyReader
+from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.dispatch import Edge
+from sybline.api.error_texts import refuse
+from sybline.api.gate import Gate
+from sybline.api.streams.consume import ConsumeStream
+from sybline.api.streams.publish import PublishStream
+from sybline.api.waiters import LongCalls
+from sybline.state_machine.accounts.outside import is_outside
+
+STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
+_AGE_VARIES: Final = 0.1  # so that streams that began together do not end together
+_Serve = Callable[[Call, asyncio.Event], Awaitable[None]]
+
+
+def longest_stream_s(age_s: float) -> float:
+    """Return how long a stream may last: it ends at this age, but what it brought may still be answered."""
+    return (1 + _AGE_VARIES) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
+
+
+class StreamsService(grpc.GenericRpcHandler):
+    """Finds the handler of a stream by its path, and ends streams at their age."""
+
+    def __init__(
+        self, parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, long_calls: LongCalls, *, age_s: float
+    ) -> None:
+        """`age_s`: after so long, give or take a tenth, a stream ends; clients open another one."""
+        self._parts = parts
+        self._gate = gate
+        self._bodies = bodies
+        self._long_calls = long_calls
+        self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
+        self._handlers = {
+            path: edge.stream_handler(path, self._until_ended(serve))
+            for path, serve in (
+                (f"/{STREAMS_SERVICE_NAME}/Publish", self._publish),
+                (f"/{STREAMS_SERVICE_NAME}/Consume", self._consume),
+            )
+        }
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+        """Return the handler of a call; None: not of this service."""
+        return self._handlers.get(handler_call_details.method)
+
+    def _until_ended(self, serve: _Serve) -> Callable[[Call], Awaitable[None]]:
+        async def served(call: Call) -> None:
+            if self._long_calls.has_ended:
+                text = "this member stops: open the stream on another one"
+                raise refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
+            with self._long_calls.opened(call.caller.user) as ending:
+                age_s = self._age_s * random.uniform(1 - _AGE_VARIES, 1 + _AGE_VARIES)
+                if is_outside(call.caller.consumer):  # the state machine does not know when its token ends
+                    left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
+                    age_s = min(age_s, left_ms / 1000)
+                timer = asyncio.get_running_loop().call_later(age_s, ending.set)
+                try:
+                    await serve(call, ending)
+                finally:
+                    timer.cancel()
+
+        return served
+
+    async def _publish(self, call: Call, ending: asyncio.Event) -> None:
+        await PublishStream(self._parts, call).serve(ending)
+
+    async def _consume(self, call: Call, ending: asyncio.Event) -> None:
+        with self._long_calls.consuming():
+            await ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls, call).serve(ending)

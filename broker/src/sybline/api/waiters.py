@@ -1,0 +1,155 @@
+"""Calls that stay open although nothing happens: streams, and fetches that wait for a message.
+
+Owns how many there may be, what wakes them, and how they end when this member stops: clients go on elsewhere without an
+error.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from sybline import limits
+from sybline.api.consumers import ConsumerDirectory
+from sybline.api.context import ApiParts
+from sybline.api.error_texts import refuse
+from sybline.api.piggyback import EarlyLeases, LateAnswers
+from sybline.clock import Clock
+from sybline.state_machine.machine import StateMachine
+
+_SOON_S: Final = 1.0
+
+
+class LongCalls:
+    """The long calls of this member."""
+
+    def __init__(self, parts: ApiParts) -> None:
+        self.ready = ReadyQueues(parts.machine, parts.clock)
+        self.consumers = ConsumerDirectory(parts)
+        self._consume_streams = 0
+        parts.log.on_applied(self.ready.look, is_awaited=self._awaits_messages)
+        self.early = EarlyLeases(parts.machine)
+        parts.log.accompany(self.early)
+        self.answers = LateAnswers(parts.log)
+        parts.log.accompany(self.answers)
+        self._endings: set[asyncio.Event] = set()  # of all that are open
+        self._open = Counter[str]()  # by user
+        self.has_ended = False  # this member stops
+
+    @contextmanager
+    def opened(self, user: str) -> Iterator[asyncio.Event]:
+        """Count a call while the block lasts. The event is set when the call has to end.
+
+        Raises:
+            CallError: too many are open, here or of this user.
+        """
+        if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or len(self._endings) >= limits.LONG_CALLS_MAX:
+            text = "limit reached: {} open streams and waiting calls on this member, {} of them of user {}"
+            values = (len(self._endings), self._open[user], user)
+            raise refuse("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_SOON_S)
+        ending = asyncio.Event()
+        self._endings.add(ending)
+        self._open[user] += 1
+        try:
+            yield ending
+        finally:
+            self._endings.discard(ending)
+            self._open[user] -= 1
+            if not self._open[user]:
+                del self._open[user]
+
+    @contextmanager
+    def consuming(self) -> Iterator[None]:
+        """Count a stream that consumes while the block lasts."""
+        self._consume_streams += 1
+        try:
+            yield
+        finally:
+            self._consume_streams -= 1
+
+    def _awaits_messages(self) -> bool:
+        """Return whether this member must hear of new messages at once. A stream without credit may get some soon."""
+        return self._consume_streams > 0 or self.ready.are_awaited()
+
+    def end(self) -> None:
+        """End all calls. Those that begin later have to look at `has_ended`."""
+        self.has_ended = True
+        for ending in self._endings:
+            ending.set()
+
+
+# Wakes consumers that wait for messages, whatever made them ready: a publish, a failed attempt, an expired lease.
+#
+# After entries were applied it looks at the queues that have waiting consumers, and at no message. Where that takes
+# long, because consumers wait at thousands of queues, it looks less often.
+
+_RESTS: Final = 20  # times as long as a look took
+
+
+class ReadyQueues:
+    """The consumers that wait, by queue."""
+
+    def __init__(self, machine: Callable[[], StateMachine], clock: Clock) -> None:
+        self._machine = machine
+        self._clock = clock
+        self._waiting: dict[str, list[asyncio.Event]] = {}
+        self._next_look_s = 0.0
+        self._is_planned = False
+
+    def are_awaited(self) -> bool:
+        """Return whether a consumer waits."""
+        return bool(self._waiting)
+
+    def wait(self, queue: str, wake: asyncio.Event) -> None:
+        """Set `wake` once when the queue has ready messages."""
+        self._waiting.setdefault(queue, []).append(wake)
+
+    async def wait_within(self, queue: str, wake: asyncio.Event, within_s: float) -> None:
+        """Return when the queue has ready messages, when `wake` is set for another reason, or after `within_s`."""
+        self.wait(queue, wake)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(within_s):
+                    await wake.wait()
+        except asyncio.CancelledError:
+            self.forget(queue, wake)
+            self.look()  # it may have been woken just now, in place of another consumer
+            raise
+        self.forget(queue, wake)
+
+    def forget(self, queue: str, wake: asyncio.Event) -> None:
+        """Do not set `wake` any more."""
+        waiting = self._waiting.get(queue, [])
+        if wake in waiting:
+            waiting.remove(wake)
+            if not waiting:
+                del self._waiting[queue]
+
+    def look(self) -> None:
+        """Wake as many consumers of each queue as it has ready messages, those that wait for longest first."""
+        if not self._waiting or self._is_planned:
+            return
+        began_s = self._clock.monotonic_s()
+        if began_s < self._next_look_s:
+            self._is_planned = True
+            asyncio.get_running_loop().call_later(self._next_look_s - began_s, self._look_later)
+            return
+        machine = self._machine()
+        for queue in list(self._waiting):
+            ready = machine.ready_messages(queue)
+            if ready == 0:
+                continue
+            waiting = self._waiting[queue]
+            woken = waiting if ready is None else waiting[:ready]  # the queue is gone: its consumers have to know
+            for wake in woken:
+                wake.set()
+            del waiting[: len(woken)]
+            if not waiting:
+                del self._waiting[queue]
+        ended_s = self._clock.monotonic_s()
+        self._next_look_s = ended_s + _RESTS * (ended_s - began_s)
+
+    def _look_later(self) -> None:
+        self._is_planned = False
+        self.look()

@@ -1,0 +1,151 @@
+"""`sybline bench …`: how fast a running cluster is for ordinary Python programs."""
+
+import argparse
+from collections.abc import Callable
+from typing import Any, Final
+
+from sybline import limits
+from sybline.cli.argument_values import seconds, whole_number
+from sybline.cli.client_command import run_client
+from sybline.cli.connection_arguments import add_connection_arguments
+from sybline.cli.parsers import add_command, add_group
+from sybline.client.access import Access
+
+TIME_BYTES: Final = 8  # of a message that says when it was published
+_CONNECTIONS_MAX: Final = 1_000
+_IN_FLIGHT_MAX: Final = 100_000
+_MESSAGES_MAX: Final = 10**9
+_RATE_MAX: Final = 10**7
+
+_EXAMPLES: Final = """\
+examples:
+  sybline bench publish --producers 8 --in-flight 1     eight programs that wait for each OK
+  sybline bench publish --no-wait --size 100,1024,9000  one that does not, with three sizes in turn
+  sybline bench consume --count 200000 --consumers 4    a backlog, consumed and settled
+  sybline bench latency --rate 500 --output json        from the publish to the consumer
+
+It creates a queue of its own, and deletes it at the end. Until then the messages take disk space on all members. A
+command that is killed leaves its queue: `sybline queues list sybline-bench` shows it. Ctrl-C ends the measurement, and
+its figures are printed. All producers and consumers share one process, and so one processor core: run several commands
+at once to find the limit of a fast cluster.
+Exit status 0: done; 1: failed, or the queue is left behind; 2: wrong arguments.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the commands to the parser's."""
+    actions = add_group(commands, "bench", "measure how fast a running cluster is", _EXAMPLES)
+    parser = _add_action(actions, "publish", "publish, and measure the time until each OK")
+    waiting = parser.add_mutually_exclusive_group()
+    _add_producers(parser, waiting)
+    waiting.add_argument(
+        "--no-wait", action="store_true", help="send without waiting for OKs: the highest rate, and no latencies"
+    )
+    _add_end(parser)
+    parser.add_argument(
+        "--rate",
+        type=whole_number(1, _RATE_MAX),
+        metavar="N",
+        help="messages a second, of all producers (default: any)",
+    )
+
+    parser = _add_action(actions, "consume", "publish a backlog, then consume and settle it")
+    _add_consumers(parser)
+    parser.add_argument(
+        "--count",
+        type=whole_number(1, _MESSAGES_MAX),
+        default=100_000,
+        metavar="N",
+        help="messages in the backlog (default: %(default)s)",
+    )
+
+    parser = _add_action(actions, "latency", "publish and consume, and measure the time in between")
+    _add_producers(parser, parser)
+    _add_consumers(parser)
+    _add_end(parser)
+    parser.add_argument(
+        "--rate",
+        type=whole_number(1, _RATE_MAX),
+        default=500,
+        metavar="N",
+        help="messages a second, of all producers (default: %(default)s)",
+    )
+
+
+def _add_action(actions: Any, name: str, text: str) -> Any:
+    parser = add_command(actions, name, text, examples=_EXAMPLES)
+    parser.add_argument(
+        "--size",
+        type=_sizes(first=TIME_BYTES if name == "latency" else 1),
+        default=(1024,),
+        metavar="BYTES[,BYTES…]",
+        help="sizes of the messages, taken in turn (default: 1024)",
+    )
+    parser.add_argument(
+        "--output",
+        choices=("text", "csv", "json"),
+        default="text",
+        help="text has a histogram of the latencies (default: text)",
+    )
+    add_connection_arguments(parser)
+    parser.set_defaults(
+        run=run, action=name, rate=None, no_wait=False, producers=0, consumers=0, seconds=None, count=None
+    )
+    return parser
+
+
+def _add_producers(parser: Any, waiting: Any) -> None:
+    """`waiting`: the group of the arguments that say how long a producer waits for OKs."""
+    parser.add_argument(
+        "--producers",
+        type=whole_number(1, _CONNECTIONS_MAX),
+        default=1,
+        metavar="N",
+        help="each with a connection of its own (default: 1)",
+    )
+    waiting.add_argument(
+        "--in-flight",
+        type=whole_number(1, _IN_FLIGHT_MAX),
+        default=100,
+        metavar="N",
+        help="messages of each producer that wait for their OK at the same time (default: %(default)s)",
+    )
+
+
+def _add_consumers(parser: Any) -> None:
+    parser.add_argument(
+        "--consumers",
+        type=whole_number(1, _CONNECTIONS_MAX),
+        default=1,
+        metavar="N",
+        help="each with a connection of its own (default: 1)",
+    )
+
+
+def _add_end(parser: Any) -> None:
+    end = parser.add_mutually_exclusive_group()
+    end.add_argument("--seconds", type=seconds, metavar="S", help="how long to publish (default: 10)")
+    end.add_argument("--count", type=whole_number(1, _MESSAGES_MAX), metavar="N", help="how many messages to publish")
+
+
+def _sizes(*, first: int) -> Callable[[str], tuple[int, ...]]:
+    """Return the parser of sizes from `first` on."""
+    parse_one = whole_number(first, limits.BODY_BYTES_DEFAULT)
+
+    def parse(text: str) -> tuple[int, ...]:
+        return tuple(map(parse_one, text.split(",")))
+
+    return parse
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Measure, print the figures, and return the exit status."""
+    return run_client(arguments, lambda access: _run(arguments, access), if_stopped="its queue is deleted")
+
+
+def _run(arguments: argparse.Namespace, access: Access) -> int:
+    from sybline.cli.bench.run import Bench
+    from sybline.cli.stopping import run_until_stopped
+
+    bench = Bench(arguments, access)
+    return run_until_stopped(bench.run(), end_early=bench.end_early)

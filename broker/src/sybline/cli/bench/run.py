@@ -1,0 +1,224 @@
+"""The work of `sybline bench`: a queue of its own, Python clients that use it, and a clock.
+
+The time of a message begins when it was due, not when it was sent. Otherwise a cluster that is slower than `--rate`
+would look fast.
+"""
+
+import argparse
+import asyncio
+import os
+import secrets
+import struct
+import sys
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import cycle
+from typing import Any, Final
+
+from sybline import limits
+from sybline.cli.bench.command import TIME_BYTES
+from sybline.cli.bench.figures import Figures
+from sybline.cli.member_client import CommandFailed
+from sybline.cli.stopping import finish
+from sybline.client.access import Access
+from sybline.client.broker import Broker
+from sybline.client.errors import BrokerError
+
+_SECONDS: Final = 10.0
+_TIMEOUT_S: Final = 30.0  # for each call and message; a change of leader takes less
+_LAST_S: Final = 10.0  # for the last messages to reach a consumer
+_PROGRESS_S: Final = 1.0
+_PREFETCH: Final = 1_000
+_QUEUE_SIZE: Final = 2**32 - 1
+_TIME: Final = struct.Struct("d")
+assert _TIME.size == TIME_BYTES
+
+
+class Bench:
+    """One measurement."""
+
+    def __init__(self, arguments: argparse.Namespace, access: Access) -> None:
+        self._arguments = arguments
+        self._access = access
+        self._queue = f"sybline-bench-{secrets.token_hex(4)}"
+        self._figures = Figures(arguments.action, arguments.producers, arguments.consumers)
+        self._sizes = cycle(arguments.size)
+        self._noise = os.urandom(min(limits.BODY_BYTES_DEFAULT, max(arguments.size)))  # nothing can compress it
+        self._began_s = 0.0  # 0: not yet
+        self._taken = 0  # messages, by producers
+        self._wanted: int | None = None  # messages that consumers have to get; None: not known yet
+        self._has_enough = asyncio.Event()  # no producer takes a further message
+        self._has_all = asyncio.Event()  # consumers have all messages
+
+    def end_early(self) -> bool:
+        """End the measurement, and return whether there was one to end."""
+        is_running = self._began_s > 0 and not self._has_all.is_set()
+        self._has_enough.set()
+        self._has_all.set()
+        return is_running
+
+    async def run(self) -> int:
+        """Measure, print the figures, and return the exit status.
+
+        Raises:
+            CommandFailed: the cluster refused something, or did not answer. The figures until then are printed.
+        """
+        try:
+            async with Broker(self._access, timeout=_TIMEOUT_S) as broker:
+                await broker.create_queue(self._queue, max_messages=_QUEUE_SIZE)
+                try:
+                    await self._measure(broker)
+                finally:
+                    await finish(self._delete_queue(broker))
+        except BrokerError as error:
+            raise CommandFailed(f"{error} ({error.reason})") from error
+        return 0
+
+    async def _delete_queue(self, broker: Broker) -> None:
+        try:
+            await broker.delete_queue(self._queue)
+        except BrokerError as error:
+            raise CommandFailed(f"the queue {self._queue} is left behind: {error} ({error.reason})") from error
+
+    async def _measure(self, broker: Broker) -> None:
+        arguments = self._arguments
+        async with (
+            _connected(self._access, arguments.producers) as producers,
+            _connected(self._access, arguments.consumers) as consumers,
+        ):
+            progress = asyncio.create_task(self._show_progress())
+            try:
+                if arguments.action == "consume":
+                    await self._publish_backlog(broker, arguments.count)
+                self._began_s = _now_s()
+                await _until_first(self._produce(producers), *map(self._consume, consumers))
+            finally:
+                self._figures.seconds = _now_s() - self._began_s
+                progress.cancel()
+                await asyncio.gather(progress, return_exceptions=True)
+                if self._figures.messages:
+                    print(self._figures.show(arguments.output), flush=True)
+
+    async def _show_progress(self) -> None:
+        """Keep a line up to date, if a person may be looking."""
+        if sys.stderr is None or not sys.stderr.isatty():
+            return
+        shown, before = "", 0
+        try:
+            while True:
+                await asyncio.sleep(_PROGRESS_S)
+                what, done = "backlog", self._taken
+                if self._began_s:
+                    what, done = self._arguments.action, self._figures.messages
+                rate = (done - (before if what == shown else 0)) / _PROGRESS_S
+                shown, before = what, done
+                print(f"\r\x1b[K{what}: {done:,} messages, {rate:,.0f}/s", end="", file=sys.stderr, flush=True)
+        finally:
+            print("\r\x1b[K", end="", file=sys.stderr, flush=True)
+
+    # --- producers ---
+    async def _produce(self, producers: list[Broker]) -> None:
+        """Publish until there are enough, then wait until the consumers have everything."""
+        arguments = self._arguments
+        if producers:
+            if arguments.count is None:
+                asyncio.get_running_loop().call_later(arguments.seconds or _SECONDS, self._has_enough.set)
+            if arguments.no_wait:
+                await asyncio.gather(*map(self._send, producers))
+            else:
+                each = (producer for producer in producers for _ in range(arguments.in_flight))
+                await asyncio.gather(*map(self._publish, each))
+        if arguments.consumers:
+            self._wanted = self._taken
+            self._check_all()
+            try:
+                async with asyncio.timeout(_LAST_S if producers else None):
+                    await self._has_all.wait()
+            except TimeoutError as error:
+                missing = self._wanted - self._figures.messages
+                text = f"{missing} of {self._wanted} messages did not reach a consumer within {_LAST_S:g} s"
+                raise CommandFailed(text) from error
+
+    async def _publish_backlog(self, broker: Broker, count: int) -> None:
+        async with broker.publisher() as publisher:
+            while self._taken < count:
+                self._taken += 1
+                await publisher.send(self._queue, self._noise[: next(self._sizes)])
+
+    async def _publish(self, producer: Broker) -> None:
+        is_timed = self._arguments.action == "latency"
+        while (due_s := await self._next_due_s()) is not None:
+            body = self._noise[: next(self._sizes)]
+            if is_timed:
+                await producer.publish(self._queue, _TIME.pack(due_s) + body[TIME_BYTES:])
+            else:
+                await producer.publish(self._queue, body)
+                self._figures.latencies.add(_now_s() - due_s)
+                self._figures.count(len(body))
+
+    async def _send(self, producer: Broker) -> None:
+        async with producer.publisher() as publisher:
+            while await self._next_due_s() is not None:
+                body = self._noise[: next(self._sizes)]
+                await publisher.send(self._queue, body)
+                self._figures.count(len(body))
+
+    async def _next_due_s(self) -> float | None:
+        """Wait until the next message is due, and return since when it is; None: there are enough."""
+        if self._has_enough.is_set() or self._taken == self._arguments.count:
+            return None
+        now_s, rate = _now_s(), self._arguments.rate
+        due_s = self._began_s + self._taken / rate if rate else now_s
+        self._taken += 1
+        if due_s <= now_s:
+            return due_s
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(due_s):
+                await self._has_enough.wait()
+                self._taken -= 1
+                return None
+        return _now_s()
+
+    # --- consumers ---
+    async def _consume(self, consumer: Broker) -> None:
+        is_timed = self._arguments.action == "latency"
+        async with consumer.consume(self._queue, prefetch=_PREFETCH) as messages:
+            async for message in messages:
+                message.ack()
+                if is_timed:
+                    self._figures.latencies.add(_now_s() - _TIME.unpack_from(message.body)[0])
+                self._figures.count(len(message.body))
+                self._check_all()
+
+    def _check_all(self) -> None:
+        if self._wanted is not None and self._figures.messages >= self._wanted:
+            self._has_all.set()
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+@asynccontextmanager
+async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
+    """Return clients that have a session and a connection each."""
+    async with AsyncExitStack() as stack:
+        connecting = (stack.enter_async_context(Broker(access, timeout=_TIMEOUT_S)) for _ in range(count))
+        brokers = await asyncio.gather(*connecting, return_exceptions=True)
+        for each in brokers:
+            if isinstance(each, BaseException):
+                raise each
+        yield [each for each in brokers if isinstance(each, Broker)]
+
+
+async def _until_first(*works: Coroutine[Any, Any, None]) -> None:
+    """Return when one of the works has ended, or raise its error. The others are cancelled."""
+    tasks = [asyncio.create_task(work) for work in works]
+    try:
+        ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in ended:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

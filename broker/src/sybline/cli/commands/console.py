@@ -1,0 +1,81 @@
+"""`sybline console`: the web console, as a process of its own beside the cluster."""
+
+import argparse
+import sys
+from typing import Any, Final
+
+from sybline.addresses import split_address
+from sybline.cli.client_command import run_client
+from sybline.cli.connection_arguments import add_server_arguments, load_servers
+from sybline.cli.parsers import add_command
+from sybline.client.access import Access
+from sybline.util.text import trim
+
+DEFAULT_LISTEN: Final = "localhost:8080"
+_EXAMPLES: Final = """\
+examples:
+  sybline console                                             for the cluster of `sybline dev`
+  sybline console --server orders:2221 --ca ca.crt
+  kubectl port-forward svc/orders 2221 & sybline console      for a cluster on Kubernetes
+
+Users log in with their own names, and see what they may. The process keeps nothing; restart it at any time.
+It works behind a reverse proxy and under any path without further options. If the proxy serves HTTPS, add --https.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the command to the parser's."""
+    parser = add_command(
+        commands,
+        "console",
+        "serve the web console",
+        description="Serve the web console, until Ctrl-C.",
+        examples=_EXAMPLES,
+    )
+    parser.add_argument(
+        "--listen",
+        type=_address,
+        default=DEFAULT_LISTEN,
+        metavar="HOST:PORT",
+        help="address of the pages (default: %(default)s)",
+    )
+    parser.add_argument("--https", action="store_true", help="accept logins only by HTTPS, through a proxy")
+    parser.add_argument(
+        "--name", type=trim, default="", help="name of the cluster on every page (default: its member.cluster_id)"
+    )
+    add_server_arguments(parser)
+    parser.set_defaults(run=run)
+
+
+def _address(text: str) -> str:
+    """Return an address to listen on, without white space around it."""
+    address = trim(text)
+    try:
+        _, port = split_address(address)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{text!a} is not HOST:PORT: {error}") from error
+    if port is None:
+        raise argparse.ArgumentTypeError(f"{text!a} has no port")
+    return address
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Serve the console and return the exit status."""
+    return run_client(arguments, lambda access: _serve(arguments, access), if_stopped="", load=load_servers)
+
+
+def _serve(arguments: argparse.Namespace, access: Access) -> int:
+    from sybline.cli.stopping import Stopped, run_until_stopped
+    from sybline.console.serving import serve
+
+    try:
+        run_until_stopped(serve(access, arguments.listen, is_secure=arguments.https, name=arguments.name, say=_say))
+    except Stopped:  # nothing was under way that could be lost
+        return 0
+    except OSError as error:
+        print(f"sybline: {error.strerror or error}", file=sys.stderr)
+    return 1
+
+
+def _say(url: str) -> None:
+    print(f"console: {url}", flush=True)

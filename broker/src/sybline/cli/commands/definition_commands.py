@@ -1,0 +1,86 @@
+"""The work of `sybline definitions …`: a function for each command."""
+
+import sys
+from argparse import Namespace
+from collections.abc import Iterable
+from textwrap import indent
+from typing import Any, Final
+
+from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.results import Shown
+from sybline.definitions.applying import look, plan_changes
+from sybline.definitions.changes import Change, ChangePlan
+from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.util.text import escape_controls
+from sybline.v1.accounts_pb2 import CreateUserRequest
+
+
+async def export(client: MemberClient, arguments: Namespace) -> Shown:
+    """Return the definitions of the cluster."""
+    return Shown((await look(client.call, password_hashes=arguments.password_hashes)).as_content(), "")
+
+
+async def diff(client: MemberClient, arguments: Namespace) -> Shown:
+    """Return what `apply` would change; exit status 1 if there is something."""
+    changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
+    return Shown([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
+
+
+async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
+    """Return the deletions that `apply` would make, a line for each; None: it would make none."""
+    deletions = [change for change in (await _plan(client, arguments)).changes if change.is_deletion]
+    arguments.confirmed = {change.action for change in deletions}
+    return f"the file would\n{indent(_list(deletions), '  ')}\n" if deletions else None
+
+
+async def apply(client: MemberClient, arguments: Namespace) -> Shown:
+    """Make the changes. After an error, those before it are made; apply the file again."""
+    changes = _warn(await _plan(client, arguments), arguments.wanted)
+    unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
+    if unconfirmed and not arguments.yes:
+        raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
+    for number, change in enumerate(changes):
+        client.extend(arguments.timeout)
+        try:
+            await client.call_until_known(change.method, change.request)
+        except CommandFailed as error:
+            made = f"{number} of {len(changes)} changes were made; apply the file again for the rest"
+            raise CommandFailed(f"{change.action}: {error}; {made}") from error
+    return Shown([change.text for change in changes], _list(changes) or "nothing to change")
+
+
+async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
+    async def call(method: str, request: Any) -> Any:
+        client.extend(arguments.timeout)
+        return await client.call(method, request)
+
+    try:
+        return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
+    except BadDefinitions as error:
+        raise NoCredentials(str(error)) from error
+
+
+def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:
+    """Print the warnings of a plan, and return its changes."""
+    for warning in plan.warnings:
+        print(f"sybline: {escape_controls(warning)}", file=sys.stderr)
+    _tell_of_passwords(wanted, plan.changes)
+    return plan.changes
+
+
+def _tell_of_passwords(wanted: Definitions, changes: Iterable[Change]) -> None:
+    """Say which passwords in files have no effect, because a person may just have changed one of them there."""
+    created = {each.request.username for each in changes if isinstance(each.request, CreateUserRequest)}
+    kept = [name for name, user in wanted.users.items() if user.get("password") and name not in created]
+    if kept:
+        text = "a password_file counts only for a new user; to change the password, type `sybline users set-password`"
+        print(f"sybline: not compared: the passwords of {', '.join(kept)}: {text}", file=sys.stderr)
+
+
+def _list(changes: list[Change]) -> str:
+    return "\n".join(change.text for change in changes)
+
+
+COMMANDS: Final = {"export": export, "diff": diff, "apply": apply}
+PREVIEWS: Final = {"apply": preview_apply}

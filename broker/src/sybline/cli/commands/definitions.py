@@ -1,0 +1,70 @@
+"""`sybline definitions …`: queues, roles, users and settings of a cluster as one YAML file."""
+
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+from sybline.cli.admin_command import add_action, ask_first
+from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.parsers import add_group
+from sybline.util.text import trim_path
+
+_MODULE: Final = "sybline.cli.commands.definition_commands"
+_EXAMPLES: Final = """\
+examples:
+  sybline definitions export > cluster.yaml
+  sybline definitions diff cluster.yaml       what apply would change; exit status 1 if there is something
+  sybline definitions apply cluster.yaml      the second time it changes nothing
+  sybline definitions apply - --delete --yes  from standard input; deletes what the file's sections do not name
+
+Messages and passwords are not in the file. A new user gets its password from `password_file: PATH` beside its roles,
+or from the `password_hash` that `export --password-hashes` writes. Keep such a file as safe as the passwords.
+More: docs/administration.md
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the commands to the parser's."""
+    actions = add_group(commands, "definitions", "keep queues, roles, users and settings in a file", _EXAMPLES)
+    export = add_action(actions, _MODULE, "export", "print the definitions of the cluster", outputs=("yaml", "json"))
+    export.add_argument(
+        "--password-hashes",
+        action="store_true",
+        help="with these, users keep their passwords in a cluster with the same pepper; needs the role ROOT",
+    )
+    for name, text in (("diff", "show what apply would change"), ("apply", "make the cluster as the file says")):
+        parser = add_action(actions, _MODULE, name, text, has_steps=True)
+        parser.add_argument("file", type=trim_path, metavar="FILE", help="YAML or JSON; - for standard input")
+        parser.add_argument(
+            "--delete",
+            action="store_true",
+            help="delete the queues (with their messages), roles and users that the file does not name, and reset such "
+            "settings; a section that the file leaves out is not touched",
+        )
+        parser.set_defaults(prepare=_read)
+        if name == "apply":
+            ask_first(parser, "Apply the file with these deletions?")
+
+
+def _read(arguments: Any) -> None:
+    """Read the file before anything is asked of the cluster."""
+    from sybline.definitions.applying import check_not_empty
+    from sybline.definitions.file import parse_text, read_bytes, read_password_file
+    from sybline.definitions.model import BadDefinitions
+
+    path: Path = arguments.file
+    try:
+        where, raw = ("standard input", _read_standard_input()) if path == Path("-") else (str(path), read_bytes(path))
+        arguments.wanted = parse_text(where, raw, lambda name: read_password_file(path.parent / name))
+        check_not_empty(where, arguments.wanted)
+    except BadDefinitions as error:
+        raise NoCredentials(str(error)) from error
+    arguments.confirmed = set()  # the deletions that the user was asked about
+    if not arguments.delete:
+        arguments.confirm = ""
+
+
+def _read_standard_input() -> bytes:
+    from sybline.definitions.file import FILE_BYTES_MAX
+
+    return sys.stdin.buffer.read(FILE_BYTES_MAX + 1) if sys.stdin else b""

@@ -1,0 +1,118 @@
+"""`sybline log inspect` and `sybline log verify`: the data directory of a member that does not run."""
+
+import argparse
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from sybline.cli.parsers import add_command, add_group
+from sybline.util.text import trim_path
+
+if TYPE_CHECKING:
+    from sybline.replication.recovery.inspection import DirectoryFacts
+
+_EXAMPLES = """\
+examples:
+  sybline log inspect node_data           term, vote and indexes, and which entries are where
+  sybline log verify node_data            read everything; each finding is one line on standard output
+
+Stop the member first, or look at a copy of its directory. Nothing is ever changed.
+Exit status 0: all is well. 1: something is damaged, or could not be read.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the commands to the parser's."""
+    actions = add_group(commands, "log", "look at stored data", _EXAMPLES)
+    for name, run, help_text in (
+        ("inspect", run_inspect, "show the contents of a data directory"),
+        ("verify", run_verify, "read every record and checksum"),
+    ):
+        parser = add_command(actions, name, help_text, examples=_EXAMPLES)
+        parser.add_argument("directory", type=trim_path, metavar="DIR", help="data directory")
+        parser.add_argument("--json", action="store_true", help="print one JSON document")
+        parser.set_defaults(run=run)
+
+
+def run_inspect(arguments: argparse.Namespace) -> int:
+    """Print the contents of a data directory."""
+    return _guarded(arguments.directory, lambda: _inspect(arguments.directory, as_json=arguments.json))
+
+
+def run_verify(arguments: argparse.Namespace) -> int:
+    """Print everything that is damaged in a data directory."""
+    return _guarded(arguments.directory, lambda: _verify(arguments.directory, as_json=arguments.json))
+
+
+def _guarded(directory: Path, work: Callable[[], int]) -> int:
+    """Look at a directory and return the exit status. An error is one line on standard error."""
+    from sybline.storage.errors import CorruptData, DirectoryInUse
+
+    try:
+        if not any(each.match("IDENTITY") or each.match("group-*") for each in directory.iterdir()):
+            text = f"{directory}: not the data directory of a member (member.data_dir)"
+            print(f"sybline: {text}", file=sys.stderr)
+            return 1
+        return work()
+    except BrokenPipeError:  # `main` handles it
+        raise
+    except DirectoryInUse as error:
+        print(f"sybline: {error}: stop the member, or look at a copy", file=sys.stderr)
+    except (CorruptData, OSError) as error:
+        print(f"sybline: {' '.join(str(error).split())}", file=sys.stderr)
+    return 1
+
+
+def _inspect(directory: Path, *, as_json: bool) -> int:
+    import msgspec
+
+    from sybline.replication.recovery.inspection import inspect
+    from sybline.storage.files import RealFiles
+
+    facts = inspect(RealFiles(), directory)
+    print(msgspec.json.encode(facts).decode() if as_json else "\n".join(_lines(facts)))
+    return 0
+
+
+def _verify(directory: Path, *, as_json: bool) -> int:
+    import msgspec
+
+    from sybline.replication.recovery.inspection import verify
+    from sybline.storage.files import RealFiles
+
+    found = verify(RealFiles(), directory)
+    if as_json:
+        print(msgspec.json.encode(found).decode())
+    else:
+        for each in found:
+            print(f"{each.path} at byte {each.offset}: {each.reason}. {each.advice}")
+        print(f"damaged: {len(found)}" if found else "all sound")
+    return 1 if found else 0
+
+
+def _lines(facts: "DirectoryFacts") -> list[str]:
+    vote = f"for member {facts.voted_for}" if facts.voted_for else "for no member"
+    lines = [
+        f"member      {facts.member} of cluster {facts.cluster}, uid {facts.cluster_uid}",
+        f"term        {facts.term}, voted {vote}",
+        f"log         entries {facts.first_index} to {facts.last_index}, last of term {facts.last_term}",
+        f"generation  {facts.generation}",
+    ]
+    if facts.checkpoint_index:
+        lines.append(
+            f"checkpoint  index {facts.checkpoint_index}, term {facts.checkpoint_term}, "
+            f"{facts.checkpoint_bytes:,} bytes"
+        )
+    else:
+        lines.append("checkpoint  none")
+    lines += [
+        f"  member    {m.id} {m.name} {m.address or '-'} {'voter' if m.voter else 'learner'}"
+        for m in facts.checkpoint_members
+    ]
+    lines.append(f"{'file':<40} {'kind':<5} {'entries':>10} {'first':>14} {'last':>14} {'bytes':>14}")
+    lines += [
+        f"{f.name:<40} {f.kind:<5} {f.entries:>10} {f.first_index:>14} {f.last_index:>14} {f.bytes:>14,}"
+        for f in facts.files
+    ]
+    return lines

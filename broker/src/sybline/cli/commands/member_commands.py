@@ -1,0 +1,291 @@
+"""The work of `sybline members …`: the calls of each command, and which of them are repeated.
+
+A change is sent with the version of the configuration it is based on, so it is carried out at most once. Where the
+outcome is unknown it is sent again with the same version: then either it is carried out now, or the version is
+stale and the configuration shows whether the change is in it.
+"""
+
+import argparse
+import asyncio
+import sys
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any, Final
+
+from sybline.cli.commands.member_tables import (
+    describe_change,
+    describe_forced_removal,
+    describe_member,
+    role_of,
+    show_membership,
+    show_status,
+    show_verdict,
+)
+from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
+from sybline.cli.results import Shown, show_result
+from sybline.client.access import Access
+from sybline.v1 import admin_pb2 as admin
+
+_REACH_S: Final = 30.0  # for a member that was just started to listen
+_PROGRESS_S: Final = 2.0  # between two lines about a learner that catches up
+_LEADERLESS: Final = ("status", "may-stop")  # and `list --own-view`
+_IsDone = Callable[[admin.Configuration], bool]
+
+
+async def run_command(arguments: argparse.Namespace, access: Access) -> int:
+    """Run the command that the arguments name and return the exit status.
+
+    Raises:
+        CommandFailed: it could not be done, or not in time.
+    """
+    needs_leader = arguments.action not in _LEADERLESS and not (arguments.action == "list" and arguments.own_view)
+    async with connected(access.for_administration(), timeout_s=arguments.timeout, needs_leader=needs_leader) as client:
+        work = _COMMANDS[arguments.action]
+        return await show_result(client, arguments, lambda: work(_Command(client, arguments)))
+
+
+async def explain_forced_removal(arguments: argparse.Namespace, access: Access) -> str:
+    """Return the warning before the forced removal that the arguments ask for.
+
+    Raises:
+        CommandFailed: the member that is asked does not say.
+    """
+    async with connected(access.for_administration(), timeout_s=arguments.timeout) as client:
+        request = admin.MayStopRequest(id=arguments.id)
+        return describe_forced_removal(await client.call("MayStop", request), arguments.id)
+
+
+@dataclass(frozen=True, slots=True)
+class _Command:
+    """A running command."""
+
+    client: MemberClient
+    arguments: argparse.Namespace
+
+    def note(self, line: str) -> None:
+        """Print progress on standard error, apart from the result."""
+        print(line, file=sys.stderr, flush=True)
+
+    async def membership(self, *, own_view: bool = False) -> admin.Membership:
+        """Return the leader's view, or that of the member that is asked."""
+        request = admin.ListMembersRequest(own_view=own_view)
+        answer: admin.ListMembersResponse = await self.client.call("ListMembers", request)
+        return answer.membership
+
+    async def expected_version(self) -> int:
+        """Return the version that the change is based on."""
+        given: int | None = self.arguments.expected_version
+        if given is not None:
+            return given
+        return (await self.membership()).configuration.version
+
+    async def change(self, method: str, request: Any, is_done: _IsDone) -> admin.Configuration:
+        """Carry out a change whose request has an expected version. Repeated calls carry it out once at most.
+
+        Raises:
+            CallFailed: refused.
+            CommandFailed: no outcome in time.
+        """
+        may_be_made = False
+        while True:
+            try:
+                answer = await self.client.call(method, request)
+            except CallFailed as error:
+                may_be_made = may_be_made or error.is_outcome_unknown
+                if not (error.is_outcome_unknown or error.is_passing):
+                    return await self._find_outcome(error, is_done, may_be_made=may_be_made)
+                last = error
+            else:
+                configuration: admin.Configuration = answer.configuration
+                return configuration
+            if self.client.left_s <= PAUSE_S:
+                raise last
+            await asyncio.sleep(PAUSE_S)
+
+    async def _find_outcome(self, error: CallFailed, is_done: _IsDone, *, may_be_made: bool) -> admin.Configuration:
+        """Return the configuration if an earlier attempt made the change that is refused now."""
+        if may_be_made:
+            configuration = (await self.membership()).configuration
+            if is_done(configuration):
+                return configuration
+        raise error
+
+
+# --- looking ---
+async def _list(session: _Command) -> Shown:
+    view = await session.membership(own_view=session.arguments.own_view)
+    return Shown(view, show_membership(view))
+
+
+async def _status(session: _Command) -> Shown:
+    status = await session.client.call("MemberStatus", admin.MemberStatusRequest())
+    return Shown(status, show_status(status))
+
+
+async def _may_stop(session: _Command) -> Shown:
+    member = session.arguments.id
+    verdict = await session.client.call("MayStop", admin.MayStopRequest(id=member))
+    return Shown(verdict, show_verdict(verdict), 0 if verdict.allowed else 1)
+
+
+# --- changing ---
+async def _add(session: _Command) -> Shown:
+    """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
+    arguments = session.arguments
+    await _wait_for_listener(session, arguments.address)
+    request = admin.AddMemberRequest(
+        address=arguments.address, name=arguments.name, expected_version=await session.expected_version()
+    )
+    try:
+        configuration = await session.change("AddMember", request, lambda now: _at(now, arguments.address) is not None)
+        refusal = CommandFailed("the new member was removed again by another command")
+    except CallFailed as error:
+        if error.reason != "ALREADY_MEMBER":
+            raise
+        configuration, refusal = (await session.membership()).configuration, error
+    member = _at(configuration, arguments.address)
+    if member is None:
+        raise refusal
+    session.note(f"{describe_member(member)} is a {role_of(member)}")
+    if member.role == admin.MEMBER_ROLE_LEARNER and not arguments.learner:
+        configuration = await _promote_when_caught_up(session, member)
+    return _show_change(configuration, member.id)
+
+
+async def _wait_for_listener(session: _Command, address: str) -> None:
+    """Wait until a member answers at the address, because it may have been started just now.
+
+    Raises:
+        CallFailed: none does.
+    """
+    is_told, clock = False, asyncio.get_running_loop().time
+    ends_s = clock() + min(_REACH_S, session.client.left_s)
+    while True:
+        try:
+            await session.client.call("IdentifyMember", admin.IdentifyMemberRequest(address=address))
+            return
+        except CallFailed as error:
+            is_early = error.is_passing or error.reason == "UNREACHABLE"
+            if not is_early or clock() + PAUSE_S >= ends_s:
+                raise
+            if not is_told:
+                session.note(f"waiting for a member at {address}")
+                is_told = True
+        await asyncio.sleep(PAUSE_S)
+
+
+async def _promote_when_caught_up(session: _Command, member: admin.Member) -> admin.Configuration:
+    """Wait until the learner has caught up, and promote it. Failed calls are repeated until the time is over."""
+    name = describe_member(member)
+    told, told_s, text = "", 0.0, ""
+    while True:
+        try:
+            configuration, text = await _try_to_promote(session, member.id)
+            if configuration is not None:
+                return configuration
+        except CallFailed as error:
+            if not (error.is_outcome_unknown or error.is_passing or error.is_outrun):
+                raise
+            if not text or session.client.left_s > PAUSE_S:  # otherwise the call failed because our own time ended
+                text = str(error)
+        now_s = asyncio.get_running_loop().time()
+        if text != told and now_s - told_s >= _PROGRESS_S:
+            session.note(f"{name}: {text}")
+            told, told_s = text, now_s
+        if session.client.left_s <= PAUSE_S:
+            raise CommandFailed(
+                f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); it goes "
+                f"on by itself, promote it later: sybline members promote {member.id}"
+            )
+        await asyncio.sleep(PAUSE_S)
+
+
+async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configuration | None, str]:
+    """Return the configuration in which the member votes, or None and the member's progress."""
+    view = await session.membership()
+    each = next((each for each in view.members if each.member.id == member), None)
+    if each is None:
+        raise CommandFailed(f"member {member} was removed before it had caught up")
+    if each.member.role == admin.MEMBER_ROLE_VOTER:
+        return view.configuration, "a voter"
+    if not each.connected:
+        return None, "the leader does not reach it"
+    if not (each.healthy and each.caught_up):
+        return None, f"{each.lag_entries:,} entries behind"
+    request = admin.PromoteMemberRequest(id=member, expected_version=view.configuration.version)
+    answer = await session.client.call("PromoteMember", request)
+    return answer.configuration, "a voter"
+
+
+async def _promote(session: _Command) -> Shown:
+    member = session.arguments.id
+    request = admin.PromoteMemberRequest(id=member, expected_version=await session.expected_version())
+
+    def is_done(now: admin.Configuration) -> bool:
+        found = _with_id(now, member)
+        return found is not None and found.role == admin.MEMBER_ROLE_VOTER
+
+    configuration = await session.change("PromoteMember", request, is_done)
+    return _show_change(configuration, member)
+
+
+async def _remove(session: _Command) -> Shown:
+    arguments = session.arguments
+    request = admin.RemoveMemberRequest(
+        id=arguments.id, force=arguments.force, expected_version=await session.expected_version()
+    )
+    configuration = await session.change("RemoveMember", request, lambda now: _with_id(now, arguments.id) is None)
+    return _show_change(configuration, arguments.id)
+
+
+async def _update(session: _Command) -> Shown:
+    arguments = session.arguments
+    request = admin.UpdateMemberRequest(
+        id=arguments.id, address=arguments.address, expected_version=await session.expected_version()
+    )
+
+    def is_done(now: admin.Configuration) -> bool:
+        found = _with_id(now, arguments.id)
+        return found is not None and found.address == arguments.address
+
+    configuration = await session.change("UpdateMember", request, is_done)
+    return _show_change(configuration, arguments.id)
+
+
+async def _transfer_leadership(session: _Command) -> Shown:
+    target = session.arguments.id
+    before = (await session.membership()).leader
+    try:
+        answer = await session.client.call("TransferLeadership", admin.TransferLeadershipRequest(target=target))
+    except CallFailed as error:
+        if not error.is_outcome_unknown:
+            raise
+        answer = admin.TransferLeadershipResponse(leader=(await session.membership()).leader)
+        if answer.leader == before or target not in (0, answer.leader):
+            raise
+    return Shown(answer, f"member {answer.leader} leads")
+
+
+_COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, Shown]]]] = {
+    "list": _list,
+    "status": _status,
+    "may-stop": _may_stop,
+    "add": _add,
+    "promote": _promote,
+    "remove": _remove,
+    "update": _update,
+    "transfer-leadership": _transfer_leadership,
+}
+
+
+# --- parts ---
+def _show_change(configuration: admin.Configuration, member: int) -> Shown:
+    return Shown(configuration, describe_change(configuration, _with_id(configuration, member), member))
+
+
+def _with_id(configuration: admin.Configuration, member: int) -> admin.Member | None:
+    return next((each for each in configuration.members if each.id == member), None)
+
+
+def _at(configuration: admin.Configuration, address: str) -> admin.Member | None:
+    return next((each for each in configuration.members if each.address == address), None)

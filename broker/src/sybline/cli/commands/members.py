@@ -1,0 +1,118 @@
+"""`sybline members …`: list, add, change and remove members, and find out whether one may be stopped."""
+
+import argparse
+import sys
+from typing import Any, Final
+
+from sybline.cli.argument_values import whole_number
+from sybline.cli.client_command import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
+from sybline.cli.parsers import add_command, add_group
+from sybline.cli.results import add_output_arguments, describe_stop
+from sybline.client.access import Access
+
+_WAIT_S: Final = 30.0
+_ADD_WAIT_S: Final = 600.0  # a learner may have a lot to receive
+
+_EXAMPLES: Final = """\
+examples:
+  sybline members list --server broker-0:2221 --password-file pw
+  kubectl exec orders-0 -- sybline members list    in a pod no argument is needed
+  sybline members add broker-3:1111                add it, wait until it has caught up, make it a voter
+  sybline members may-stop 2 && kubectl delete pod broker-1
+  sybline members remove 2
+
+Any member answers. Exit status 0: done, or yes; 1: refused, failed, or no; 2: wrong arguments.
+More: docs/operations/README.md
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the commands to the parser's."""
+    actions = add_group(commands, "members", "list and change the members of a running cluster", _EXAMPLES)
+    _add_looking(actions)
+    _add_changing(actions)
+
+
+def _add_looking(actions: Any) -> None:
+    parser = _add_action(actions, "list", "show the members and the state of each", may_watch=True)
+    parser.add_argument(
+        "--own-view", action="store_true", help="show what the called member knows itself; works without a leader"
+    )
+    _add_action(actions, "status", "show state, log and disk of the called member", may_watch=True)
+    parser = _add_action(actions, "may-stop", "say whether a member may be stopped now, and why")
+    _add_id(parser)
+
+
+def _add_changing(actions: Any) -> None:
+    parser = _add_action(actions, "add", "add a running, empty member and make it a voter", wait_s=_ADD_WAIT_S)
+    parser.add_argument("address", metavar="HOST:PORT", help="address at which it listens for other members")
+    parser.add_argument("--name", default="", help="name in lists (default: its own name)")
+    parser.add_argument(
+        "--learner", action="store_true", help="only add it as a learner; do not wait until it has caught up"
+    )
+    _add_version(parser)
+
+    parser = _add_action(actions, "promote", "make a learner that has caught up a voter")
+    _add_id(parser)
+    _add_version(parser)
+
+    parser = _add_action(actions, "remove", "remove a member for good")
+    _add_id(parser)
+    parser.add_argument(
+        "--force", action="store_true", help="remove it even if the healthy voters that stay are no quorum; asks first"
+    )
+    parser.add_argument("--yes", action="store_true", help="with --force: do not ask")
+    _add_version(parser)
+
+    parser = _add_action(actions, "update", "change the address of a member")
+    _add_id(parser)
+    parser.add_argument("address", metavar="HOST:PORT", help="address at which the others reach it")
+    _add_version(parser)
+
+    parser = _add_action(actions, "transfer-leadership", "make another member the leader")
+    _add_id(parser, nargs="?", default=0, text="of the new leader (default: the member with the longest log)")
+
+
+def _add_action(actions: Any, name: str, text: str, *, wait_s: float = _WAIT_S, may_watch: bool = False) -> Any:
+    parser = add_command(actions, name, text, allow_abbrev=True)  # as in the first release
+    add_output_arguments(parser, may_watch=may_watch, has_json_flag=True)
+    add_client_arguments(parser, timeout_s=wait_s)
+    parser.set_defaults(run=run, action=name)
+    return parser
+
+
+def _add_id(parser: Any, *, text: str = "of the member, as listed", **more: Any) -> None:
+    parser.add_argument("id", type=whole_number(1), metavar="ID", help=text, **more)
+
+
+def _add_version(parser: Any) -> None:
+    parser.add_argument(
+        "--expected-version",
+        type=whole_number(0),
+        metavar="N",
+        help="refuse unless the configuration has this version (default: the one just read)",
+    )
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Run the command and return the exit status."""
+    return run_client(
+        arguments,
+        lambda access: _run(arguments, access),
+        if_stopped=describe_stop(arguments, "what was sent may have been done, see `sybline members list`"),
+    )
+
+
+def _run(arguments: argparse.Namespace, access: Access) -> int:
+    from sybline.cli.commands.member_commands import explain_forced_removal, run_command
+    from sybline.cli.stopping import run_until_stopped
+
+    if arguments.action == "remove" and arguments.force and not arguments.yes:
+        print(run_until_stopped(explain_forced_removal(arguments, access)), file=sys.stderr)
+        if not sys.stdin.isatty():
+            print("sybline: there is no terminal to ask at: add --yes to remove it", file=sys.stderr)
+            return WRONG_ARGUMENTS_STATUS
+        if input("remove it by force? [y/N] ").strip().lower() not in ("y", "yes"):
+            print("sybline: nothing was done", file=sys.stderr)
+            return 1
+    return run_until_stopped(run_command(arguments, access))

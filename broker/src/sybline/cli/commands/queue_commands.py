@@ -1,0 +1,297 @@
+"""The work of `sybline queues …`: a function for each command."""
+
+import sys
+from argparse import Namespace
+from collections.abc import Iterable
+from shlex import quote
+from typing import Final
+
+from sybline.cli.commands.queue_status import consumer_lines, status_rows
+from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
+from sybline.cli.results import Shown
+from sybline.cli.tables import show_bytes, show_span, show_table, show_text
+from sybline.client.listing import list_all
+from sybline.util.text import escape_controls
+from sybline.v1 import admin_pb2
+from sybline.v1 import queues_pb2 as pb
+
+_BODY_CHARACTERS = 60
+_NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
+_USUAL: Final = ("queues.bytes", "queues.deliveries")
+
+
+async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
+    """Return all queues."""
+    found = await list_all(
+        client.call, "Queues.ListQueues", pb.ListQueuesRequest(prefix=arguments.prefix), pb.ListQueuesResponse()
+    )
+    rows = [("QUEUE", "READY", "LEASED", "WAITING", "SIZE", "OLDEST", "CONSUMERS")]
+    for queue in found.queues:
+        counts = queue.counts
+        rows.append(
+            (
+                queue.name,
+                f"{counts.ready:,}",
+                f"{counts.leased:,}",
+                f"{counts.waiting + counts.delayed:,}",
+                show_bytes(counts.bytes),
+                show_span(counts.oldest_ms) if counts.oldest_ms else "-",
+                str(counts.consumers),
+            )
+        )
+    return Shown(found, "\n".join(show_table(rows)) if found.queues else "no queues")
+
+
+async def show(client: MemberClient, arguments: Namespace) -> Shown:
+    """Return one queue."""
+    answer = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
+    return Shown(answer.queue, _describe(answer.queue))
+
+
+async def create(client: MemberClient, arguments: Namespace) -> Shown:
+    """Create a queue. Limits that are not named are those of the cluster's settings, or those that it has already."""
+    request = pb.CreateQueueRequest(
+        name=arguments.name, routing_keys=arguments.routing_key, dead_letters=arguments.dead_letters
+    )
+    if (arguments.messages, arguments.bytes, arguments.deliveries) != (None, None, None):
+        request.limits.CopyFrom(_limits(arguments, await _usual_limits(client)))
+    answer = await client.call_until_known("Queues.CreateQueue", request)
+    return Shown(answer.queue, _describe(answer.queue))
+
+
+async def _usual_limits(client: MemberClient) -> pb.QueueLimits:
+    """Return bytes and failed attempts of a queue that is created without limits. The member adds the messages."""
+    listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
+    values = {setting.name: int(setting.value or 0) for setting in listed.settings if setting.name in _USUAL}
+    most_bytes, deliveries = (values.get(name, 0) for name in _USUAL)
+    return pb.QueueLimits(bytes=most_bytes, deliveries=deliveries or None)
+
+
+async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
+    """Change those limits of a queue that are named. The call replaces all of them, so the others are read first."""
+    queue = await _get_queue(client, arguments.name)
+    request = pb.UpdateQueueRequest(name=arguments.name, limits=_limits(arguments, queue.limits))
+    answer = await client.call_until_known("Queues.UpdateQueue", request)
+    return Shown(answer.queue, _describe(answer.queue))
+
+
+async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
+    """Return how many messages are in a queue that is about to be deleted or purged."""
+    if getattr(arguments, "id", None):
+        return f"Messages to delete: {', '.join(map(str, arguments.id))}. "
+    try:
+        queue = await _get_queue(client, arguments.name)
+    except CallFailed as error:
+        if error.reason != "QUEUE_NOT_FOUND":
+            raise
+        return f"There is no queue {arguments.name}. "
+    counts = queue.counts
+    held = counts.ready + counts.leased + counts.delayed + counts.waiting
+    return f"Messages in the queue: {held:,}, of which {counts.leased:,} are leased. "
+
+
+async def delete(client: MemberClient, arguments: Namespace) -> Shown:
+    """Delete a queue."""
+    answer = await client.call_until_known("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
+    return Shown(answer, f"queue {arguments.name} is deleted")
+
+
+async def bind(client: MemberClient, arguments: Namespace) -> Shown:
+    """Bind a queue to a routing key."""
+    request = pb.BindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
+    answer = await client.call_until_known("Queues.BindQueue", request)
+    return Shown(answer, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
+
+
+async def unbind(client: MemberClient, arguments: Namespace) -> Shown:
+    """Unbind a queue from a routing key."""
+    request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
+    answer = await client.call_until_known("Queues.UnbindQueue", request)
+    return Shown(answer, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}")
+
+
+# --- messages ---
+async def peek(client: MemberClient, arguments: Namespace) -> Shown:
+    """Return the next messages of a queue."""
+    request = pb.PeekMessagesRequest(
+        name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
+    )
+    answer = await client.call("Queues.PeekMessages", request)
+    rows = [("ID", "STATE", "AGE", "FAILED", "REASON", "BODY")]
+    for each in answer.messages:
+        state = pb.MessageState.Name(each.state).removeprefix("MESSAGE_STATE_").lower()
+        reason = f"{each.dead_letter.reason} in {each.dead_letter.queue}" if each.HasField("dead_letter") else "-"
+        failed = each.dead_letter.failures or each.failures
+        rows.append(
+            (str(each.id), state, show_span(each.age_ms), str(failed), reason, show_text(each.body, _BODY_CHARACTERS))
+        )
+    lines = show_table(rows) if answer.messages else ["no messages"]
+    if answer.next:
+        session = f" --session {arguments.session}" if arguments.session else ""
+        lines.append(f"more: sybline queues peek {quote(arguments.name)}{session} --after {answer.next}")
+    return Shown(answer, "\n".join(lines))
+
+
+async def purge(client: MemberClient, arguments: Namespace) -> Shown:
+    """Delete messages."""
+    request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
+    answer = await client.call("Queues.PurgeQueue", request)
+    return Shown(answer, f"{answer.purged:,} messages deleted")
+
+
+async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
+    """Move dead letters back, call by call. The name may be that of the queue or of its dead-letter queue.
+
+    No more are moved than wait at the beginning, also with a larger `--count`. Otherwise a consumer that rejects them
+    all would keep this going.
+    """
+    if arguments.id and (arguments.count or arguments.reason):
+        raise NoCredentials("--id names the messages, so --count and --reason cannot be used with it")
+    queue = await _get_queue(client, arguments.name)
+    if queue.dead_letter_queue:
+        queue = await _get_queue(client, queue.dead_letter_queue)
+    request = pb.RedriveMessagesRequest(
+        name=queue.name,
+        ids=arguments.id,
+        count=min(arguments.count or queue.counts.ready, queue.counts.ready),
+        target=arguments.to,
+        reason=arguments.reason,
+    )
+    done = pb.RedriveMessagesResponse()
+    while True:
+        moved = (await client.call_once("Queues.RedriveMessages", request)).moved
+        done.moved += moved
+        request.count = max(0, request.count - moved)
+        if not moved or not request.count or arguments.id:
+            break
+    return Shown(done, f"{done.moved:,} messages moved out of {request.name}")
+
+
+# --- access ---
+async def allow(client: MemberClient, arguments: Namespace) -> Shown:
+    """Add users to the access list of a queue."""
+    if not (arguments.publish or arguments.consume or arguments.anyone):
+        raise CommandFailed("no user is named: give --publish, --consume or --anyone")
+    queue = await _get_queue(client, arguments.name)
+    access = pb.QueueAccess() if arguments.anyone else queue.access
+    sides = [
+        [*(entry for entry in entries if entry != _NOBODY or not added), *added]
+        for entries, added in ((access.producers, arguments.publish), (access.consumers, arguments.consume))
+    ]
+    shown = await _set_access(client, arguments.name, *sides)
+    if (
+        arguments.consume
+        and (letters := queue.dead_letter_queue)
+        and not (await _get_queue(client, letters)).access.consumers
+    ):
+        advice = f"`sybline queues allow {quote(letters)} --consume USER` restricts it"
+        print(
+            escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
+        )
+    return shown
+
+
+async def disallow(client: MemberClient, arguments: Namespace) -> Shown:
+    """Take users off the access list of a queue. The last one stays, because an empty list restricts no user."""
+    if not (arguments.publish or arguments.consume):
+        raise CommandFailed("no user is named: give --publish or --consume")
+    access = (await _get_queue(client, arguments.name)).access
+    sides = []
+    for name, entries, gone in (
+        ("publish", access.producers, arguments.publish),
+        ("consume", access.consumers, arguments.consume),
+    ):
+        if gone and not entries:
+            print(f"sybline: the queue has no list for {name}, so roles decide; `allow` starts one", file=sys.stderr)
+        left = [entry for entry in entries if entry not in gone]
+        if entries and not left:
+            raise CommandFailed(
+                f"no user would be left on the list for {name}, and an empty list restricts no user: `allow --anyone` "
+                "does that; to keep a user out, allow another one first"
+            )
+        sides.append(left)
+    return await _set_access(client, arguments.name, *sides)
+
+
+async def _get_queue(client: MemberClient, name: str) -> pb.Queue:
+    queue: pb.Queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue
+    return queue
+
+
+async def _set_access(client: MemberClient, name: str, producers: Iterable[str], consumers: Iterable[str]) -> Shown:
+    access = pb.QueueAccess(producers=dict.fromkeys(producers), consumers=dict.fromkeys(consumers))
+    await client.call_until_known("Queues.SetQueueAccess", pb.SetQueueAccessRequest(name=name, access=access))
+    return Shown(access, _describe_access(access))
+
+
+# --- texts ---
+def _limits(arguments: Namespace, before: pb.QueueLimits) -> pb.QueueLimits:
+    """Return the limits that the arguments name, and the others as before. 0 attempts mean no limit."""
+    attempts = arguments.deliveries
+    if attempts is None and before.HasField("deliveries"):
+        attempts = before.deliveries
+    return pb.QueueLimits(
+        messages=before.messages if arguments.messages is None else arguments.messages,
+        bytes=before.bytes if arguments.bytes is None else arguments.bytes,
+        deliveries=attempts or None,
+    )
+
+
+def _describe(queue: pb.Queue) -> str:
+    counts, totals = queue.counts, queue.totals
+    most = f"{queue.limits.messages:,} messages"
+    most += f", {show_bytes(queue.limits.bytes)}" if queue.limits.bytes else ""
+    rows = [
+        ("queue", queue.name),
+        ("routing keys", ", ".join(queue.routing_keys) or "none"),
+        ("limits", most),
+        ("failed messages", _describe_failures(queue)),
+        ("access", _describe_access(queue.access)),
+        ("ready", f"{counts.ready:,}"),
+        ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
+    ]
+    if counts.delayed or counts.waiting:
+        rows.append(("waiting", f"{counts.delayed:,} for their time, {counts.waiting:,} for room in the dead letters"))
+    if counts.oldest_ms:
+        rows.append(("oldest", show_span(counts.oldest_ms)))
+    rows.append(
+        ("since it was made", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} returned")
+    )
+    rows += [(f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())]
+    rows += [(f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())]
+    return "\n".join([*show_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
+
+
+def _describe_failures(queue: pb.Queue) -> str:
+    if not queue.limits.HasField("deliveries"):
+        return f"come back; rejected ones go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "come back"
+    where = f"go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "are deleted"
+    return f"{where} at failure {queue.limits.deliveries}"
+
+
+def _describe_access(access: pb.QueueAccess) -> str:
+    sides = (("publish", access.producers), ("consume", access.consumers))
+    limited = [
+        f"nobody may {name}" if [*entries] == [_NOBODY] else f"only {', '.join(entries)} may {name}"
+        for name, entries in sides
+        if entries
+    ]
+    return "; ".join(limited) or "as the roles say"
+
+
+COMMANDS: Final = {
+    "list": list_queues,
+    "show": show,
+    "create": create,
+    "set-limits": set_limits,
+    "delete": delete,
+    "bind": bind,
+    "unbind": unbind,
+    "peek": peek,
+    "purge": purge,
+    "redrive": redrive,
+    "allow": allow,
+    "disallow": disallow,
+}
+PREVIEWS: Final = {"delete": preview_deletion, "purge": preview_deletion}

@@ -1,0 +1,161 @@
+"""`sybline recover`: start a new cluster from one survivor when a majority of the members is lost for good."""
+
+import argparse
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from sybline.cli.client_command import WRONG_ARGUMENTS_STATUS
+from sybline.cli.parsers import add_command
+from sybline.util.text import trim_path
+
+if TYPE_CHECKING:  # `--help` needs none of these
+    from sybline.membership.configuration import Configuration
+    from sybline.replication.recovery.forced_configuration import Outlook
+    from sybline.replication.recovery.inspection import Survivor
+
+_EXAMPLES: Final = """\
+examples:
+  sybline recover /data/member-1                        the data of this survivor, and the losses
+  sybline recover /data/member-1 /data/member-4         of several survivors, which one has most
+  sybline recover /data/member-1 --make-sole-voter /data/member-1 --i-accept-data-loss TOKEN
+
+Works on data directories of members that do not run, and changes nothing without --make-sole-voter. While a majority
+can still be started, start it: nothing is lost then. Read docs/operations/README.md first, and copy the directory.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the command to the parser's."""
+    parser = add_command(
+        commands,
+        "recover",
+        "start a new cluster from one survivor when a majority is lost for good",
+        description="Show the data of survivors, or make one of them the only member of a new cluster.",
+        examples=_EXAMPLES,
+    )
+    parser.add_argument(
+        "directories",
+        nargs="+",
+        type=trim_path,
+        metavar="DIR",
+        help="data directories of all survivors (member.data_dir)",
+    )
+    parser.add_argument(
+        "--make-sole-voter",
+        type=trim_path,
+        metavar="DIR",
+        help="one of them: make its member the only one of a new cluster",
+    )
+    parser.add_argument(
+        "--i-accept-data-loss",
+        metavar="TOKEN",
+        default="",
+        help="printed by the dry run; accepts the losses that it lists",
+    )
+    parser.set_defaults(run=run)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Show the survivors or carry out the recovery; return the exit status."""
+    chosen: Path | None = arguments.make_sole_voter
+    if chosen is not None and chosen not in arguments.directories:
+        print(f"sybline: --make-sole-voter: {chosen} is not among the directories", file=sys.stderr)
+        return WRONG_ARGUMENTS_STATUS
+
+    from sybline.replication.recovery.forced_configuration import (
+        RecoveryRefused,
+        check_choice,
+        compare,
+        make_sole_voter,
+    )
+    from sybline.replication.recovery.inspection import read_survivor
+    from sybline.storage.errors import CorruptData, DirectoryInUse
+    from sybline.storage.files import RealFiles
+
+    files = RealFiles()
+    try:
+        survivors = [read_survivor(files, directory) for directory in arguments.directories]
+        outlook = compare(survivors)
+        print(_describe(outlook))
+        if chosen is not None:
+            survivor = survivors[arguments.directories.index(chosen)]
+            check_choice(outlook, survivor, arguments.i_accept_data_loss)
+            _check_owner(chosen)
+            print(_describe_end(survivor, make_sole_voter(files, survivor)))
+    except BrokenPipeError:  # `main` handles it
+        raise
+    except (CorruptData, DirectoryInUse, RecoveryRefused, OSError) as error:
+        print(f"sybline: {' '.join(str(error).split())}", file=sys.stderr)
+        return 1
+    return 0
+
+
+def _check_owner(directory: Path) -> None:
+    """Refuse to write files that the member could not read.
+
+    Raises:
+        RecoveryRefused: another user owns the directory's files.
+    """
+    from sybline.replication.recovery.forced_configuration import RecoveryRefused
+
+    owner = (directory / "IDENTITY").stat().st_uid
+    if os.geteuid() != owner:
+        raise RecoveryRefused(f"{directory} belongs to user {owner}: run this command as that user")
+
+
+def _describe_end(survivor: "Survivor", made: "Configuration") -> str:
+    return (
+        f"\ndone: member {survivor.member} is the only member of the new cluster {made.cluster_uid:016x} "
+        f"(configuration {made.version}).\nStart it, then add new members with empty directories: "
+        "sybline members add HOST:PORT.\nAll other old members must be wiped; none of them can join again."
+    )
+
+
+def _describe(outlook: "Outlook") -> str:
+    from sybline.replication.recovery.forced_configuration import consent_token
+
+    best = outlook.best
+    lines = [line for each in outlook.survivors for line in _describe_survivor(each)]
+    lines.append(
+        f"voters in the latest configuration: {outlook.voters}, the quorum is {outlook.quorum}, "
+        f"here: {outlook.voters_here}"
+    )
+    if outlook.voters_here >= outlook.quorum:
+        lines.append("A majority is here, so nothing is lost: start these members, do not recover.")
+        return "\n".join(lines)
+    lines += [
+        f"The longest log is that of member {best.member}: it ends at entry {best.last_index:,} of term "
+        f"{best.last_term}.",
+        "",
+        "If it becomes the only member:",
+        f"- what the missing members acknowledged after entry {best.last_index:,} is lost: publishes, "
+        "acks, everything. The data here does not show whether there is any.",
+        f"- entries {best.checkpoint_index + 1:,} to {best.last_index:,} count as done, also those that "
+        "were never acknowledged; the entries before them were certainly committed."
+        if best.checkpoint_index < best.last_index
+        else f"- all entries up to {best.last_index:,} were certainly committed, and stay.",
+        "- the cluster gets a new number: no other old member can ever join again.",
+        "",
+        "If the missing members are gone for good, and the directory has been copied:",
+        f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
+        f"--make-sole-voter {best.directory} --i-accept-data-loss {consent_token(best)}",
+    ]
+    return "\n".join(lines)
+
+
+def _describe_survivor(each: "Survivor") -> list[str]:
+    configuration = each.configuration
+    members = ", ".join(
+        f"{info.id}{f' ({info.name})' if info.name else ''}{'' if info.voter else ' learner'}"
+        for info in configuration.members
+    )
+    own = configuration.get(each.member)
+    name = f" ({own.name})" if own is not None and own.name else ""
+    return [
+        f"{each.directory}: member {each.member}{name} of cluster {each.identity.cluster_id}, {each.cluster_uid:016x}",
+        f"  term {each.term}; last entry {each.last_index:,} of term {each.last_term}; "
+        f"checkpoint at {each.checkpoint_index:,}",
+        f"  configuration {configuration.version}: {members or 'no member'}",
+    ]

@@ -1,0 +1,260 @@
+"""The files, secrets, ports and settings of a development cluster.
+
+DIR/dev.json         how many members the data belongs to; written when all else is there
+DIR/admin-password   of the first administrator, mode 0600; `--password-file` is a copy
+DIR/cluster-secret   with which members prove to each other that they belong together, mode 0600
+DIR/tls/             with TLS: a CA and certificates of members and clients
+DIR/member-N/        a member's data
+DIR/member-N.log     its output
+"""
+
+import errno
+import json
+import socket
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from sybline import limits
+from sybline.auth.first_admin import load_or_create_password_file, read_password_file
+from sybline.cli.dev.processes import MemberPlan
+from sybline.clock import SystemClock
+from sybline.config.original_names import names_that_set
+from sybline.config.settings import KEYS
+from sybline.util.text import trim
+
+HOST = "127.0.0.1"
+HOSTS = (HOST, "localhost")  # in certificates
+CLUSTER_ID = "sybline-dev"
+CERTIFICATE_DAYS = 365
+ADMIN = "sybline"
+
+
+class DevError(Exception):
+    """The cluster cannot be started; the text has one line for each reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class DevOptions:
+    """The arguments of `sybline dev`."""
+
+    members: int
+    directory: Path
+    grpc_port: int
+    http_port: int
+    peer_port: int
+    password_file: Path  # a copy of the one in the directory
+    with_tls: bool = False
+    console_port: int = 0  # if it is in use, any free one
+    rest_port: int | None = None
+
+    def ports(self, member: int) -> Mapping[str, int]:
+        """Return the ports of a member by setting. The next member has the next ports."""
+        return {
+            "listen.grpc_port": self.grpc_port + member - 1,
+            "listen.http_port": self.http_port + member - 1,
+            "listen.peer_port": self.peer_port + member - 1,
+            **({} if self.rest_port is None else {"listen.rest_port": self.rest_port + member - 1}),
+        }
+
+
+def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[MemberPlan]:
+    """Prepare the directory and return the members to run.
+
+    Raises:
+        DevError: ports are taken, or the directory cannot be used.
+    """
+    _check_ports(options)
+    try:
+        options.directory.mkdir(parents=True, exist_ok=True)
+        is_new = not _facts_path(options).exists()
+        if not is_new:
+            _check_member_count(options)
+        load_or_create_password_file(_secret_path(options))
+        _provide_password(options, chosen=_chosen_password(environment), is_new=is_new)
+        if options.with_tls:
+            _issue_certificates(options)
+        if is_new:
+            _note_member_count(options)
+    except FileExistsError as error:
+        raise DevError(f"{options.directory} is not a directory") from error
+    except OSError as error:
+        raise DevError(f"{error.filename or options.directory}: {error.strerror}") from error
+    return [_plan(options, member, environment) for member in range(1, options.members + 1)]
+
+
+def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> MemberPlan:
+    ports = options.ports(member)
+    settings = {
+        "development": "true",
+        "member.bootstrap": "true",
+        "member.id": str(member),
+        "member.name": f"member-{member}",
+        "member.address": f"{HOST}:{ports['listen.peer_port']}",
+        "member.cluster_id": CLUSTER_ID,
+        "member.peers": ",".join(
+            f"{other}={HOST}:{options.ports(other)['listen.peer_port']}"
+            for other in range(1, options.members + 1)
+            if other != member
+        ),
+        "member.data_dir": str(options.directory / f"member-{member}"),
+        "listen.host": HOST,
+        **{key: str(port) for key, port in ports.items()},
+        "peer.secret_file": str(_secret_path(options)),
+        "admin.username": ADMIN,
+        "admin.password_file": str(_password_path(options)),
+        "tls.enabled": str(options.with_tls).lower(),
+        "tls.directory": str(_tls_path(options) / f"member-{member}"),
+    }
+    others = names_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
+    return MemberPlan(
+        id=member,
+        grpc_address=f"{HOST}:{ports['listen.grpc_port']}",
+        http_address=f"{HOST}:{ports['listen.http_port']}",
+        rest_address=f"{HOST}:{ports.get('listen.rest_port', ports['listen.http_port'])}",
+        log_path=options.directory / f"member-{member}.log",
+        ca_path=_tls_path(options) / "ca-cert.pem" if options.with_tls else None,
+        environment={
+            **{name: value for name, value in environment.items() if name not in others},
+            **{KEYS[key].environment_name: value for key, value in settings.items()},
+        },
+    )
+
+
+def _secret_path(options: DevOptions) -> Path:
+    return options.directory / "cluster-secret"
+
+
+def _password_path(options: DevOptions) -> Path:
+    return options.directory / "admin-password"
+
+
+def _facts_path(options: DevOptions) -> Path:
+    return options.directory / "dev.json"
+
+
+def _tls_path(options: DevOptions) -> Path:
+    return options.directory / "tls"
+
+
+def _issue_certificates(options: DevOptions) -> None:
+    from sybline.tls.files import BadMaterial
+    from sybline.tls.issuing import IssuePlan, Issuer
+    from sybline.tls.peers import peer_identity
+
+    plan = IssuePlan(
+        directory=_tls_path(options),
+        members=options.members,
+        hosts=HOSTS,
+        identity=peer_identity(CLUSTER_ID),
+        days=CERTIFICATE_DAYS,
+    )
+    try:
+        Issuer(SystemClock()).issue(plan)
+    except BadMaterial as error:
+        raise DevError(str(error)) from error
+
+
+def warn_of_login(options: DevOptions, environment: Mapping[str, str]) -> Iterator[str]:
+    """Yield a warning for each variable that asks for another administrator than the cluster has."""
+    chosen, kept = _chosen_password(environment), _password_path(options)
+    if chosen and read_password_file(kept) != chosen:
+        yield f"SYBLINE_ADMIN_PASSWORD has no effect: the data beside {kept} has the password in that file"
+    for name in sorted(names_that_set(("admin.username",)) & environment.keys()):
+        if trim(environment[name]) not in ("", ADMIN):
+            yield f"{name} has no effect: the administrator is {ADMIN}"
+    files = names_that_set(("admin.password_file",)) - names_that_set(("admin.password",))
+    for name in sorted(files & environment.keys()):
+        if trim(environment[name]):
+            yield f"{name} has no effect: use --password-file"
+
+
+def _chosen_password(environment: Mapping[str, str]) -> str:
+    """Return the administrator's password as a member would take it from the environment; "": it has none.
+
+    Raises:
+        DevError: a member would refuse it.
+    """
+    key = KEYS["admin.password"]
+    names = (key.environment_name, "SYBLINE_ADMIN_PASSWORD")
+    name = next((name for name in names if trim(environment.get(name, ""))), "")
+    if not name:
+        return ""
+    try:
+        password = trim(environment[name])
+        is_allowed = len(password.encode()) <= limits.PASSWORD_BYTES_MAX
+    except UnicodeEncodeError:  # Python accepts any bytes in a variable
+        is_allowed = False
+    if not is_allowed:
+        raise DevError(f"{name}: (not shown) is not allowed; allowed: {key.allowed}")
+    return password
+
+
+def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None:
+    """Keep the password beside the data it belongs to, and in the file that was asked for.
+
+    New data gets the one in that file, else the `chosen` one, else a random one.
+    """
+    kept, asked = _password_path(options), options.password_file
+    if not (is_new or kept.exists()):
+        raise DevError(
+            f"{kept} is missing, and the data beside it knows no other password: put it back, or use another --data-dir"
+        )
+    given = load_or_create_password_file(asked) if is_new and asked.exists() else chosen
+    password = load_or_create_password_file(kept, new=given)
+    if load_or_create_password_file(asked, new=password) != password:
+        raise DevError(
+            f"{asked} has another password than the data in {options.directory}: remove it to have it written anew"
+        )
+
+
+def _note_member_count(options: DevOptions) -> None:
+    path = _facts_path(options)
+    unfinished = path.with_suffix(".tmp")
+    unfinished.write_text(json.dumps({"members": options.members}) + "\n")
+    unfinished.replace(path)
+
+
+def _check_member_count(options: DevOptions) -> None:
+    """Keep data from a cluster of another size: its members would not know each other."""
+    path, members = _facts_path(options), options.members
+    try:
+        found = json.loads(path.read_text())["members"]
+    except (ValueError, KeyError, TypeError) as error:
+        raise DevError(f"{path}: damaged, or not written by `sybline dev`") from error
+    if found != members:
+        raise DevError(
+            f"{path.parent} has the data of {found} members, not {members}: "
+            f"use --members {found}, or another --data-dir"
+        )
+
+
+def _check_ports(options: DevOptions) -> None:
+    problems: list[str] = []
+    owners: dict[int, str] = {}
+    for member in range(1, options.members + 1):
+        for key, port in options.ports(member).items():
+            option = f"--{key.removeprefix('listen.').replace('_', '-')}"
+            problems += _check_port(port, f"{option} of member {member}", owners)
+    if problems:
+        raise DevError("\n".join(problems))
+
+
+def _check_port(port: int, owner: str, owners: dict[int, str]) -> Iterator[str]:
+    if not 1 <= port <= 65_535:
+        yield f"port {port} ({owner}) does not exist"
+    elif owners.setdefault(port, owner) != owner:
+        yield f"port {port} is wanted twice: {owners[port]}, {owner}"
+    elif reason := _why_not_free(port):
+        yield f"port {port} ({owner}) {reason}"
+
+
+def _why_not_free(port: int) -> str:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((HOST, port))
+        except OSError as error:
+            in_use = error.errno == errno.EADDRINUSE
+            return "is in use" if in_use else f"cannot be used: {error.strerror}"
+    return ""

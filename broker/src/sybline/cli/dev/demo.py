@@ -1,0 +1,142 @@
+"""A short demo on a running cluster: publish, kill the leader, and find every message again.
+
+It uses the original API, because each call goes to a chosen member, and an empty answer means an empty queue. It leaves
+one message in the queue, and the next run shows that the message is still there.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from typing import Any, Final
+
+from sybline.cli.dev.processes import MEMBERS_TO_LOSE_ONE, Fleet
+from sybline.client.access import Access, Certificates
+from sybline.client.connection import IDEMPOTENCY_KEY, REPEATED, Connection
+from sybline.client.errors import BrokerError
+from sybline.v1 import admin_pb2, mq_pb2
+
+QUEUE: Final = "sybline-dev-demo"  # only for the demo, because the demo consumes every message in it
+MESSAGES: Final = 5
+STEP_S: Final = 20.0
+CALL_S: Final = 5.0
+
+Say = Callable[[str], None]
+
+
+class DemoFailed(Exception):
+    """The demo failed; the text says why."""
+
+
+class DemoRefused(DemoFailed):
+    """The demo ended before any member was stopped, for example because the password was changed."""
+
+
+async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
+    """Run the demo.
+
+    Raises:
+        DemoRefused: the cluster does not let the demo begin.
+        DemoFailed: a step took too long, or a message was missing.
+        MemberEnded: a member ended that the demo had not killed.
+    """
+    plans = [member.plan for member in fleet.members.values()]
+    tls = None if plans[0].ca_path is None else Certificates(plans[0].ca_path.read_bytes())
+    access = Access(tuple(plan.grpc_address for plan in plans), username, password, tls=tls)
+    connection = Connection(access, patience_s=STEP_S, call_s=CALL_S)
+    demo = _Demo(fleet, connection, say)
+    try:
+        try:
+            leader, bodies = await demo.begin(username)
+        except BrokerError as error:
+            raise DemoRefused(f"the cluster refused it: {error}") from error
+        await demo.lose_leader(leader, bodies)
+    except BrokerError as error:
+        raise DemoFailed(f"the demo failed: {error}") from error
+    finally:
+        await connection.close()
+
+
+class _Demo:
+    def __init__(self, fleet: Fleet, connection: Connection, say: Say) -> None:
+        self._fleet = fleet
+        self._connection = connection
+        self._say = say
+
+    async def begin(self, username: str) -> tuple[int, list[bytes]]:
+        """Publish the first messages, and return the leader and the bodies of all."""
+        leader = await self._find_leader()
+        self._say(f"demo: logged in as {username}; member {leader} leads")
+        queue = mq_pb2.QueueInfo(routingKey=QUEUE, name=QUEUE, size=1000, retryLimit=3, hasDLQueue=True)
+        await self._call(leader, "CreateQueue", queue)
+        left = await self._consume(leader)
+        self._say(f"demo: declared queue {QUEUE}; waiting from the last run: {_count(len(left))}")
+        run = secrets.token_hex(4)
+        bodies = [f"message {n} of run {run}".encode() for n in range(1, MESSAGES + 2)]
+        for body in bodies[:-1]:
+            await self._publish(leader, body)
+        self._say(f"demo: published {_count(MESSAGES)}; OK means fsynced on a majority")
+        return leader, bodies
+
+    async def lose_leader(self, leader: int, bodies: list[bytes]) -> None:
+        """Kill the leader, publish through the other members if they are a majority, and look for every message."""
+        others = [number for number in self._fleet.members if number != leader]
+        await self._fleet.kill(leader)
+        self._say(f"demo: killed member {leader} (kill -9)")
+        began_s = asyncio.get_running_loop().time()
+        has_majority = len(self._fleet.members) >= MEMBERS_TO_LOSE_ONE
+        if not has_majority:
+            others = [leader, *others]
+            await self._restart(leader)
+        await self._publish(others[0], bodies[-1])
+        gap_s = asyncio.get_running_loop().time() - began_s
+        self._say(f"demo: published one more through member {others[0]}, OK {gap_s:.2f} s later")
+        found = await self._consume(others[-1])
+        missing = len(set(bodies) - set(found))
+        if missing:
+            raise DemoFailed(f"{_count(missing)} of {len(bodies)} not found again")
+        self._say(f"demo: member {others[-1]} delivered all {len(bodies)}, settled; nothing is lost")
+        if has_majority:
+            await self._restart(leader)
+        await self._publish(leader, b"left waiting for the next run")
+        self._say("demo: one message is left waiting; the next run will find it")
+
+    async def _restart(self, member: int) -> None:
+        await self._fleet.start(member)
+        await self._fleet.wait_ready(member)
+        self._say(f"demo: member {member} is back, pid {self._fleet.members[member].pid}")
+
+    async def _find_leader(self) -> int:
+        """Return the leader. Members that were not started here may all be away, so they keep the demo from beginning.
+
+        Raises:
+            DemoRefused: there are some.
+        """
+        answer = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
+        members = {member.id for member in answer.membership.configuration.members}
+        if others := members - self._fleet.members.keys():
+            raise DemoRefused(f"the cluster has members that were not started here: {sorted(others)}")
+        leader: int = answer.membership.leader
+        return leader
+
+    async def _publish(self, member: int, body: bytes) -> None:
+        """Publish under one idempotency key, so that a repeated attempt does not store the message twice."""
+        message = mq_pb2.MessageInfo(routingKey=QUEUE, data=body)
+        await self._call(member, "SubmitMessage", message, (IDEMPOTENCY_KEY, secrets.token_hex(16)))
+
+    async def _consume(self, member: int) -> list[bytes]:
+        """Fetch and settle until nothing is ready; return the bodies."""
+        bodies: list[bytes] = []
+        request = mq_pb2.RequestMessageData(queueName=QUEUE, amount=100)
+        while messages := (await self._call(member, "GetMessages", request, REPEATED)).messages:
+            bodies += (message.data for message in messages)
+            done = mq_pb2.BatchAckUpdate(queueName=QUEUE, id=[message.id for message in messages])
+            await self._call(member, "BatchAck", done)
+        return bodies
+
+    async def _call(self, member: int, method: str, request: Any, *more: tuple[str, str]) -> Any:
+        address = self._fleet.members[member].plan.grpc_address
+        return await self._connection.call(method, request, more=more, at=address)
+
+
+def _count(messages: int) -> str:
+    return f"{messages} message" + ("" if messages == 1 else "s")

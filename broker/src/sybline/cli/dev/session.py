@@ -1,0 +1,180 @@
+"""One run of `sybline dev`: start the members, print their addresses, watch them, and stop all of them."""
+
+import asyncio
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+from shlex import quote
+from typing import Final
+
+from sybline.cli.client_command import INTERRUPTED_STATUS
+from sybline.cli.dev.cluster import ADMIN, DevError, DevOptions, plan_cluster, warn_of_login
+from sybline.cli.dev.console import console_beside
+from sybline.cli.dev.demo import DemoFailed, DemoRefused, show
+from sybline.cli.dev.processes import Fleet, MemberEnded
+
+
+def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> int:
+    """Run the cluster until it is stopped; return the exit status."""
+    try:
+        plans = plan_cluster(options, os.environ)
+    except DevError as error:
+        for line in str(error).splitlines():
+            _complain(line)
+        return 1
+    for warning in warn_of_login(options, os.environ):
+        _complain(warning)
+    fleet = Fleet(plans, report=_complain)
+    session = _Run(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
+    return asyncio.run(session.run())
+
+
+_PROGRAM: Final = """\
+import asyncio
+from pathlib import Path
+
+import sybline
+
+async def main():
+    password = Path({password_file!r}).read_text().strip()
+    async with sybline.connect({address!r}, username={user!r}, password=password{trust}) as broker:
+        await broker.create_queue("jobs")
+        await broker.publish("jobs", b"hello")
+        async for message in broker.consume("jobs"):
+            async with message:
+                print(message.body)
+            break
+
+asyncio.run(main())"""
+
+
+def _complain(line: str) -> None:
+    print(f"sybline dev: {line}", file=sys.stderr, flush=True)
+
+
+class _Run:
+    """One run of the cluster."""
+
+    def __init__(self, fleet: Fleet, options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> None:
+        self._fleet = fleet
+        self._password_file = options.password_file
+        self._console_port = options.console_port
+        self._as_json = as_json
+        self._restart = restart
+        self._with_demo = with_demo
+        self._stop = asyncio.Event()
+        self._is_impatient = False
+
+    async def run(self) -> int:
+        """Serve until a signal comes or no member is left, then stop every member."""
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            asyncio.get_running_loop().add_signal_handler(number, self._interrupt)
+        serving = asyncio.create_task(self._serve())
+        stopping = asyncio.create_task(self._stop.wait())
+        await asyncio.wait({serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
+        for task in (serving, stopping):
+            task.cancel()
+        await asyncio.wait({serving, stopping})
+        await self._fleet.stop()
+        if self._is_impatient:
+            return INTERRUPTED_STATUS
+        return 0 if serving.cancelled() else serving.result()
+
+    def _interrupt(self) -> None:
+        if self._stop.is_set():
+            self._is_impatient = True
+            self._fleet.kill_all()
+        else:
+            self._stop.set()
+            if not self._as_json:
+                _complain("stopping; once more Ctrl-C stops at once")
+
+    async def _serve(self) -> int:
+        """Start the members and print their addresses. Return an exit status only if no member is left."""
+        try:
+            await self._fleet.start()
+            await self._fleet.wait_ready()
+            if not self._fleet.members:
+                raise MemberEnded("no member is left: all were removed from the cluster")
+            # Set only now, because otherwise a member that cannot start would be started again and again.
+            self._fleet.restarts = self._restart
+            if self._with_demo:
+                await self._show()
+        except (MemberEnded, TimeoutError, DemoFailed) as error:
+            _complain(str(error))
+            return 1
+        except OSError as error:
+            _complain(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+            return 1
+        addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
+        async with console_beside(addresses, self._ca_path(), self._console_port) as console:
+            print(self._as_json_line(console) if self._as_json else self._as_text(console), flush=True)
+            await self._fleet.wait_none_left()
+        _complain("no member is left")
+        return 1
+
+    async def _show(self) -> None:
+        """Run the demo. The cluster also serves if it refuses the demo, because its user has changed something."""
+        password = self._password_file.read_text().strip()
+        try:
+            await show(self._fleet, ADMIN, password, say=self._say)
+        except DemoRefused as error:
+            _complain(f"no demo: {error}")
+
+    def _say(self, line: str) -> None:
+        print(line, file=sys.stderr if self._as_json else sys.stdout, flush=True)
+
+    def _as_json_line(self, console: str) -> str:
+        members = [
+            {
+                "id": member.plan.id,
+                "grpc": member.plan.grpc_address,
+                "http": member.plan.http_address,
+                "rest": member.plan.rest_address,
+                "pid": member.pid,
+            }
+            for member in self._fleet.members.values()
+        ]
+        admin = {"username": ADMIN, "password_file": str(self._password_file)}
+        ca = self._ca_path()
+        return json.dumps({"members": members, "admin": admin, "console": console, **({"ca": str(ca)} if ca else {})})
+
+    def _ca_path(self) -> Path | None:
+        return next(iter(self._fleet.members.values())).plan.ca_path
+
+    def _as_text(self, console: str) -> str:
+        """Return the addresses of the members, and commands that work in any directory."""
+        members = self._fleet.members
+        first = next(iter(members.values())).plan
+        ca = self._ca_path()
+        where = "" if first.grpc_address.endswith(":2221") else f" --server {first.grpc_address}"
+        trust = f" --ca {quote(str(ca))}" if ca else ""
+        program = quote(str(Path(sys.executable).with_name("sybline")))
+        return "\n".join(
+            [
+                f"{len(members)} member{'s' * (len(members) > 1)} serving until Ctrl-C:",
+                *(
+                    f"  member {number}: gRPC {member.plan.grpc_address}, {member.plan.http_url}, pid {member.pid}"
+                    for number, member in members.items()
+                ),
+                f"REST: {first.rest_url}",
+                f"Console: {console}, user {ADMIN}, password in {self._password_file}",
+                f"Logs: {first.log_path.with_name('member-*.log')}",
+                "",
+                "Try it in another terminal:",
+                f"  export SYB_PASSWORD=$(cat {quote(str(self._password_file))})    # of user {ADMIN}",
+                f"  {program} publish{where}{trust} --create orders hello",
+                f"  {program} consume{where}{trust} orders",
+                "",
+                f"Or from a program, with {sys.executable}:",
+                "",
+                self._as_program(first.grpc_address, ca),  # not indented, so that it can be pasted into a file
+            ]
+        )
+
+    def _as_program(self, address: str, ca: Path | None) -> str:
+        """Return a program that publishes and consumes on this cluster."""
+        trust = f", ca={str(ca)!r}" if ca else ""
+        return _PROGRAM.format(address=address, user=ADMIN, password_file=str(self._password_file), trust=trust)

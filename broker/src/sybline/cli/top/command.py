@@ -1,0 +1,59 @@
+"""`sybline top`: queues and members of a running cluster, live in the terminal."""
+
+import argparse
+import os
+import sys
+from typing import Any, Final
+
+from sybline.cli.argument_values import seconds
+from sybline.cli.client_command import INTERRUPTED_STATUS, run_client
+from sybline.cli.connection_arguments import add_connection_arguments
+from sybline.cli.parsers import add_command
+from sybline.client.access import Access
+
+_EVERY_S: Final = 2.0
+_EXAMPLES: Final = """\
+examples:
+  sybline top                       queues with trouble first, then the fullest; q or Ctrl-C ends it
+  sybline top orders                only queues whose names begin so
+  sybline top --server orders-0 --server orders-1      goes on with the other member when one dies
+  sybline top | cat                 one table of all queues, as text
+
+IN/S and OUT/S are messages that entered the queue, and that were acknowledged. DEAD is what waits in its dead-letter
+queue. TROUBLE says why a queue needs attention; `sybline queues show NAME` has the figures and the consumers.
+Members are shown to users that may manage the cluster.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Add the command to the parser's."""
+    parser = add_command(commands, "top", "show queues and members live", examples=_EXAMPLES)
+    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="show only queues that begin so")
+    parser.add_argument(
+        "--every", type=seconds, default=_EVERY_S, metavar="S", help="seconds between two looks (default: %(default)g)"
+    )
+    add_connection_arguments(parser, has_several_servers=True)
+    parser.set_defaults(run=run)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Run the command and return the exit status."""
+    return run_client(arguments, lambda access: _show(arguments, access), if_stopped="nothing was changed")
+
+
+def _show(arguments: argparse.Namespace, access: Access) -> int:
+    from sybline.cli.stopping import Stopped, run_until_stopped
+    from sybline.cli.top.figures import Watcher, print_once
+
+    watcher = Watcher(access, arguments.prefix)
+    if not sys.stdout.isatty() or os.environ.get("TERM") in (None, "dumb"):
+        run_until_stopped(print_once(watcher))
+        return 0
+    from sybline.cli.top.screen import show_live
+
+    try:
+        run_until_stopped(show_live(watcher, arguments.every))
+    except Stopped as stopped:
+        if stopped.status != INTERRUPTED_STATUS:
+            raise
+    return 0

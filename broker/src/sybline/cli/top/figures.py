@@ -1,0 +1,150 @@
+"""The figures that `sybline top` shows. Rates are the difference between two answers of the cluster."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from sybline.cli.commands.member_tables import describe_member, role_of, state_of
+from sybline.cli.member_client import CommandFailed, SessionKeeper
+from sybline.cli.tables import show_span, show_table
+from sybline.client.access import Access
+from sybline.client.connection import NO_SESSION, Connection
+from sybline.client.errors import BrokerError, LoginRefused, Unavailable
+from sybline.client.listing import list_all
+from sybline.console.history import EVERY_S, History
+from sybline.console.troubles import TroubleKind, count_messages, severity
+from sybline.v1 import admin_pb2, queues_pb2
+
+_CALL_S: Final = 3.0  # news that take longer come from another member
+_PATIENCE_S: Final = 1.0  # then the screen says that no member answers, and the next look asks again
+QUEUE_COLUMNS: Final = ("QUEUE", "READY", "LEASED", "IN/S", "OUT/S", "OLDEST", "DEAD", "TROUBLE")
+MEMBER_COLUMNS: Final = ("MEMBER", "ROLE", "LAG", "STATE")
+Rows = Sequence[tuple[str, ...]]
+
+
+class ClusterFigures(NamedTuple):
+    """One look at the cluster."""
+
+    headline: str
+    queues: Rows  # as QUEUE_COLUMNS; those with trouble first, then the fullest
+    members: Rows  # as MEMBER_COLUMNS; empty: the user may not see them
+
+
+class Watcher:
+    """Looks at the cluster again and again, on any member that answers, with a new login where one has ended."""
+
+    def __init__(self, access: Access, prefix: str) -> None:
+        """`prefix`: of the names of queues to look at."""
+        self._connection = Connection(
+            access.for_administration(), patience_s=_PATIENCE_S, call_s=_CALL_S, is_in_order=True
+        )
+        self._keeper = SessionKeeper(access, self._connection.call)
+        self._if_session_ended = access.if_session_ended
+        self._prefix = prefix
+        self._history = History()
+        self._may_see_members = True
+
+    async def look(self) -> ClusterFigures:
+        """Return the figures of now.
+
+        Raises:
+            Unavailable: no member answers, or none leads; a later look may succeed.
+            CommandFailed: no later look will.
+        """
+        with suppress(BrokerError):  # the calls below report the error
+            await self._keeper.renew()
+        try:
+            request = queues_pb2.ListQueuesRequest(prefix=self._prefix)
+            listed = await list_all(
+                self._connection.call, "Queues.ListQueues", request, queues_pb2.ListQueuesResponse()
+            )
+            queues = listed.queues
+            membership = await self._list_members()
+        except Unavailable:
+            raise
+        except BrokerError as error:
+            raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
+        self._history.take(queues, asyncio.get_running_loop().time())
+        rows = self._queue_rows(queues)
+        headline = f"{len(rows):,} queues, {sum(map(count_messages, queues)):,} messages"
+        if troubled := sum(row[-1] != "-" for row in rows):
+            headline += f", {troubled:,} with trouble"
+        if membership.leader:
+            headline += f", member {membership.leader} leads"
+        return ClusterFigures(headline, rows, _member_rows(membership))
+
+    async def close(self) -> None:
+        """End the session and the connection."""
+        await self._connection.close()
+
+    async def _list_members(self) -> admin_pb2.Membership:
+        """Return the leader's view of the members; an empty one if the user has no right to it."""
+        if self._may_see_members:
+            try:
+                answer = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
+            except LoginRefused as error:
+                if error.reason == NO_SESSION:
+                    raise
+                self._may_see_members = False
+            else:
+                membership: admin_pb2.Membership = answer.membership
+                return membership
+        return admin_pb2.Membership()
+
+    def _queue_rows(self, queues: Sequence[queues_pb2.Queue]) -> Rows:
+        """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
+        totals = {queue.name: count_messages(queue) for queue in queues}
+        troubles = {queue.name: [each.kind for each in self._history.troubles(queue)] for queue in queues}
+        for queue in queues:
+            if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:
+                troubles[queue.name].remove(TroubleKind.DEAD_LETTERS)
+                troubles[queue.dead_letters_of].append(TroubleKind.DEAD_LETTERS)
+        shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
+        shown.sort(key=lambda queue: (severity(troubles[queue.name]), -totals[queue.name], queue.name))
+        return [(*self._row(queue, totals), ", ".join(troubles[queue.name]) or "-") for queue in shown]
+
+    def _row(self, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
+        _, rates_in, rates_out = self._history.rings(queue.name)
+        counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
+        return (
+            queue.name,
+            f"{counts.ready:,}",
+            f"{counts.leased:,}",
+            f"{rates_in[-1]:,.1f}" if rates_in else "-",
+            f"{rates_out[-1]:,.1f}" if rates_out else "-",
+            show_span(counts.oldest_ms) if counts.oldest_ms else "-",
+            "-" if dead is None else f"{dead:,}",
+        )
+
+
+def _member_rows(membership: admin_pb2.Membership) -> Rows:
+    return [
+        (
+            describe_member(view.member),
+            role_of(view.member),
+            f"{view.lag_entries:,}" if view.HasField("lag_entries") else "-",
+            state_of(membership, view),
+        )
+        for view in membership.members
+    ]
+
+
+async def print_once(watcher: Watcher) -> None:
+    """Print one table of everything, for a pipe or a file. It takes two looks to know the rates.
+
+    Raises:
+        CommandFailed: the cluster cannot be seen.
+    """
+    try:
+        await watcher.look()
+        await asyncio.sleep(EVERY_S)
+        figures = await watcher.look()
+    except Unavailable as error:
+        raise CommandFailed(str(error)) from error
+    finally:
+        await watcher.close()
+    print(figures.headline)
+    for columns, rows in ((QUEUE_COLUMNS, figures.queues), (MEMBER_COLUMNS, figures.members)):
+        if rows:
+            print("\n" + "\n".join(show_table([columns, *rows])))

@@ -1,0 +1,147 @@
+"""The screen of `sybline top`: as many columns and rows as fit, until `q` or Ctrl-C."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+import termios
+import tty
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderResult
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from sybline.cli.stopping import finish
+from sybline.cli.top.figures import MEMBER_COLUMNS, QUEUE_COLUMNS, ClusterFigures, Rows, Watcher
+from sybline.client.errors import Unavailable
+from sybline.util.text import escape_controls
+
+_KEYS: Final = 64  # bytes that are read at a time
+_GAP: Final = 2  # spaces between columns
+_NAME_MIN: Final = 12  # cells of the first column; other columns go before it gets narrower
+_TROUBLE_MIN: Final = 12  # cells; enough for any one kind of trouble
+# Left out first where the terminal is narrow.
+_LEAST_NEEDED: Final = ("OLDEST", "LEASED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/S", "TROUBLE")
+
+
+class Screen:
+    """The last figures, and the error since then."""
+
+    def __init__(self) -> None:
+        self.figures: ClusterFigures | None = None
+        self.trouble = ""
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        """Lay it out for the present size of the terminal."""
+        width, height = options.max_width, options.height or console.height
+        if self.trouble:
+            yield Text(escape_controls(self.trouble), style="bold red", no_wrap=True, overflow="ellipsis")
+        if self.figures is None:
+            if not self.trouble:
+                yield Text("looking …")
+            return
+        yield Text(f"{self.figures.headline}   q ends", style="bold", no_wrap=True, overflow="ellipsis")
+        members = self.figures.members
+        taken = 1 + bool(self.trouble) + (len(members) + 2 if members else 0)  # lines of the rest
+        room = max(1, height - taken - 3)  # beside an empty line, the header, and how many queues are not shown
+        queues = self.figures.queues
+        yield Text()
+        yield lay_out(QUEUE_COLUMNS, queues[:room], width)
+        if len(queues) > room:
+            yield Text(f"and {len(queues) - room:,} more", style="dim")
+        if members:
+            yield Text()
+            yield lay_out(MEMBER_COLUMNS, members, width)
+
+
+def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
+    """Return a table of the columns that fit into this width. Numbers are never cut, only texts."""
+    rows = [tuple(map(escape_controls, row)) for row in rows]
+    widths = [max(map(cell_len, cells)) for cells in zip(columns, *rows, strict=True)]
+    shown = list(range(len(columns)))
+    if "TROUBLE" in columns:  # The most severe trouble is first, so the rest may be cut.
+        widths[-1] = min(widths[-1], max(_TROUBLE_MIN, width - sum(_GAP + each for each in widths[:-1])))
+
+    def left_for_names() -> int:
+        return width - sum(_GAP + widths[place] for place in shown[1:])
+
+    for name in _LEAST_NEEDED:
+        if left_for_names() >= min(_NAME_MIN, widths[0]):
+            break
+        if name in columns:
+            shown.remove(columns.index(name))
+    widths[0] = max(1, min(widths[0], left_for_names()))
+    table = Table(box=None, padding=(0, _GAP, 0, 0), pad_edge=False, header_style="bold")
+    for place in shown:
+        is_text = place == 0 or columns[place] in ("ROLE", "STATE", "TROUBLE")
+        table.add_column(columns[place], justify="left" if is_text else "right", no_wrap=True, width=widths[place])
+    for row in rows:
+        table.add_row(*(Text(row[place]) for place in shown))
+    return table
+
+
+async def show_live(watcher: Watcher, every_s: float) -> None:
+    """Show the figures until the user presses `q`.
+
+    Raises:
+        CommandFailed: the cluster cannot be seen, and will not be.
+    """
+    screen, ended = Screen(), asyncio.Event()
+    try:
+        with _reading_keys(ended.set), Live(screen, screen=True, auto_refresh=False) as live:
+            asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, live.refresh)
+            looking = asyncio.ensure_future(_keep_looking(watcher, every_s, screen, live))
+            ending = asyncio.ensure_future(ended.wait())
+            try:
+                await asyncio.wait({looking, ending}, return_when=asyncio.FIRST_COMPLETED)
+                if looking.done():
+                    looking.result()
+            finally:
+                looking.cancel()
+                ending.cancel()
+                await asyncio.gather(looking, ending, return_exceptions=True)
+    finally:
+        await finish(watcher.close())
+
+
+async def _keep_looking(watcher: Watcher, every_s: float, screen: Screen, live: Live) -> None:
+    clock = asyncio.get_running_loop().time
+    seen_s = clock()
+    while True:
+        live.refresh()
+        try:
+            screen.figures = await watcher.look()
+        except Unavailable as error:
+            screen.trouble = f"no news for {clock() - seen_s:.0f} s: {error}"
+        else:
+            screen.trouble, seen_s = "", clock()
+        live.refresh()
+        await asyncio.sleep(every_s)
+
+
+@contextlib.contextmanager
+def _reading_keys(end: Callable[[], None]) -> Iterator[None]:
+    """For the time of a block, call `end` when the user presses `q`. Without a terminal as input, no key is read."""
+    if sys.stdin is None or not sys.stdin.isatty():
+        yield
+        return
+    keys, loop = sys.stdin.fileno(), asyncio.get_running_loop()
+
+    def read() -> None:
+        typed = os.read(keys, _KEYS)
+        if not typed or b"q" in typed.lower():
+            end()
+
+    before = termios.tcgetattr(keys)
+    tty.setcbreak(keys)
+    loop.add_reader(keys, read)
+    try:
+        yield
+    finally:
+        loop.remove_reader(keys)
+        termios.tcsetattr(keys, termios.TCSANOW, before)

@@ -1,0 +1,75 @@
+"""The whole numbers of protobuf's wire format: seven bits a byte, the lowest first."""
+
+import sys
+from array import array
+from collections.abc import Sequence
+from itertools import groupby
+from typing import Final
+
+_BYTES_MAX: Final = 10
+
+
+def encode_varint(value: int) -> bytes:
+    """Return a number that is not negative."""
+    parts = bytearray()
+    while value > 127:
+        parts.append(value & 127 | 128)
+        value >>= 7
+    parts.append(value)
+    return bytes(parts)
+
+
+def read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Return a number and where it ends; behind the data, if it is cut off or too long."""
+    value = 0
+    for place, byte in enumerate(data[at : at + _BYTES_MAX]):
+        value |= (byte & 127) << 7 * place
+        if byte < 128:
+            return value, at + place + 1
+    return 0, len(data) + 1
+
+
+# Columns of numbers as bytes: little-endian, the same on every machine.
+
+KEYS: Final = "Q"  # 8 bytes
+NUMBERS: Final = "I"  # 4 bytes
+
+
+def column_bytes(column: "array[int]") -> bytes:
+    """Return a column as bytes."""
+    if sys.byteorder == "little":
+        return column.tobytes()
+    swapped = array(column.typecode, column)
+    swapped.byteswap()
+    return swapped.tobytes()
+
+
+def column_from(typecode: str, data: bytes) -> "array[int]":
+    """Return the column that `column_bytes` wrote."""
+    column = array(typecode)
+    column.frombytes(data)
+    if sys.byteorder != "little":
+        column.byteswap()
+    return column
+
+
+# Parts of one write. Small ones are joined, because copying them takes less time than to pass each to the system.
+
+JOIN_BYTES: Final = 32 * 1024  # a smaller part is copied
+
+
+def join_small(parts: Sequence[bytes]) -> list[bytes]:
+    """Return the same bytes in fewer parts. Large parts are not copied."""
+    if sum(map(len, parts)) < JOIN_BYTES:
+        return [b"".join(parts)]
+    joined: list[bytes] = []
+    for is_large, group in groupby(parts, _is_large):
+        if is_large:
+            joined += group
+        else:
+            joined.append(b"".join(group))
+    return joined
+
+
+def _is_large(part: bytes) -> bool:
+    return len(part) >= JOIN_BYTES

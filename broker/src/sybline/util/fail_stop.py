@@ -1,0 +1,131 @@
+"""Ends the process of a broken member: the edge around everything that replication does on the loop (C-8).
+
+If a callback raises an error, even a FailStop, asyncio logs it and goes on. So each callback of replication runs inside
+this edge, which ends the process instead. It is a context manager without `except`: it handles no error.
+"""
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import Any
+
+import structlog
+
+from sybline.errors import DISK_ADVICE, FailStop
+
+log = structlog.get_logger(__name__)
+
+EXIT_CODE = 70  # EX_SOFTWARE: tells a supervisor that this was a decision, not a crash
+LAST_WORDS_S = 2.0
+Die = Callable[[str], None]
+_NOT_OURS = (KeyboardInterrupt, SystemExit, asyncio.CancelledError)
+
+
+def end_process(reason: str) -> None:
+    """Log the reason in one line and end the process. No handler runs, and nothing more is written."""
+    # In a thread, because a write to a console without a reader may block for ever.
+    words = threading.Thread(target=log.critical, args=("member_stops",), kwargs={"reason": reason}, daemon=True)
+    try:
+        words.start()
+        words.join(LAST_WORDS_S)
+    finally:
+        os._exit(EXIT_CODE)
+
+
+class FailStopEdge:
+    """`with edge:` ends the member if the block raises an error. `is_broken` is then true, which only tests see."""
+
+    def __init__(self, die: Die, *, describe: Callable[[], str] = str) -> None:
+        """`describe` returns what the member was doing, for the log; "": nothing in particular."""
+        self._die = die
+        self._describe = describe
+        self.is_broken = False
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool:
+        if error is None or isinstance(error, _NOT_OURS):
+            return False
+        self.fail(error)
+        return True
+
+    def fail(self, error: BaseException) -> None:
+        """End the member for this reason. Only the first call counts."""
+        if self.is_broken:
+            return
+        self.is_broken = True
+        reason = type(error).__name__
+        try:
+            reason = _one_line(error)
+            context = self._describe()
+            reason += f" ({context})" if context else ""
+        finally:  # also if there is no memory to build the text
+            self._die(reason)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task that runs until it is cancelled; an error in it ends the member."""
+        task = asyncio.get_running_loop().create_task(work)
+        task.add_done_callback(self._ended)
+        return task
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            self.fail(error)
+
+    def watch(self, loop: asyncio.AbstractEventLoop) -> None:
+        """End the member for a FailStop from any callback of the loop. Other errors are handled as before."""
+        before = loop.get_exception_handler()
+
+        def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            error = context.get("exception")
+            if isinstance(error, FailStop):
+                self.fail(error)
+            elif before is not None:
+                before(loop, context)
+            else:
+                loop.default_exception_handler(context)
+
+        loop.set_exception_handler(handle)
+
+
+def _one_line(error: BaseException) -> str:
+    """Return the error, the line of code that raised it, and advice if the disk failed, without a line break."""
+    where = ""
+    trace = error.__traceback__
+    while trace is not None:
+        code = trace.tb_frame.f_code
+        where = f"{Path(code.co_filename).name}:{trace.tb_lineno} in {code.co_name}"
+        trace = trace.tb_next
+    text = str(error) if isinstance(error, FailStop) else f"{type(error).__name__}: {error}"
+    is_disk = isinstance(error, OSError) or isinstance(error.__cause__, OSError)
+    advice = f". {DISK_ADVICE}" if is_disk else ""
+    return " ".join(f"{text} at {where}{advice}".split())
+
+
+def supervise(coroutine: Coroutine[Any, Any, None], *, name: str, die: Die) -> asyncio.Task[None]:
+    """Run a coroutine in a task until it is cancelled; if it returns or raises before, call `die` with the reason."""
+    task = asyncio.create_task(coroutine, name=name)
+    task.add_done_callback(partial(_ended, die))
+    return task
+
+
+def _ended(die: Die, task: asyncio.Task[None]) -> None:
+    if task.cancelled():
+        return
+    name, error = task.get_name(), task.exception()
+    if isinstance(error, FailStop):
+        die(f"{name}: {error}")
+    elif error is not None:
+        log.error("task_failed", task=name, exc_info=error)
+        text = " ".join(f"{type(error).__name__}: {error}".split())
+        die(f"{name} failed: {text}")
+    elif not task.cancelling():  # a cancelled task may return normally
+        die(f"{name} ended")

@@ -1,0 +1,77 @@
+"""The one large field of a message: protobuf alone would copy its bytes three times on their way in or out."""
+
+from collections.abc import Collection
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from google.protobuf.message import Message
+
+from sybline.util.binary import encode_varint, read_varint
+
+_M = TypeVar("_M", bound=Message)
+_BYTES_MIN: Final = 16 * 1024  # copying a smaller message takes less time than to look for its field
+_FIELDS_MAX: Final = 64  # of a message in which the field is looked for
+_VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5  # protobuf's wire types
+_FIXED_BYTES: Final = {_FIXED64: 8, _FIXED32: 4}
+
+
+class Decoded(NamedTuple, Generic[_M]):
+    """A message, and where its large field is. The message itself may lack that."""
+
+    message: _M
+    data: bytes
+    start: int
+    end: int
+
+
+class LargeField(Generic[_M]):
+    """A field of type bytes."""
+
+    def __init__(self, kind: type[_M], name: str) -> None:
+        self._kind = kind
+        self._name = name
+        self._number = kind.DESCRIPTOR.fields_by_name[name].number
+
+    def encode(self, message: _M, parts: Collection[bytes | memoryview]) -> bytes:
+        """Return a message, which lacks the field, with the field made of these parts."""
+        size = sum(map(len, parts))
+        head = encode_varint(self._number << 3 | _DELIMITED) + encode_varint(size) if size else b""
+        return b"".join((message.SerializeToString(), head, *parts))
+
+    def decode(self, data: bytes) -> Decoded[_M]:
+        """Return a message and its field.
+
+        Raises:
+            DecodeError: the bytes are no such message.
+        """
+        found = self._find(data) if len(data) >= _BYTES_MIN else None
+        if found is None:
+            message = self._kind.FromString(data)
+            content: bytes = getattr(message, self._name)
+            return Decoded(message, content, 0, len(content))
+        begin, start, end = found
+        return Decoded(self._kind.FromString(data[:begin] + data[end:]), data, start, end)
+
+    def _find(self, data: bytes) -> tuple[int, int, int] | None:
+        """Return where the field begins, where its content does, and where it ends; None: protobuf has to look."""
+        found: tuple[int, int, int] | None = None
+        at = 0
+        for _ in range(_FIELDS_MAX):
+            if at == len(data):
+                return found
+            begin = at
+            tag, at = read_varint(data, at)
+            kind = tag & 7
+            if kind == _DELIMITED:
+                size, start = read_varint(data, at)
+                at = start + size
+                if tag >> 3 == self._number:
+                    if found is not None:
+                        return None  # the last one counts
+                    found = (begin, start, at)
+            elif kind == _VARINT:
+                _, at = read_varint(data, at)
+            else:
+                at += _FIXED_BYTES.get(kind, len(data))
+            if at > len(data):
+                return None
+        return None
