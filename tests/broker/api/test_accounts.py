@@ -361,7 +361,7 @@ async def test_a_role_that_names_an_action_twice_is_made_and_the_log_says_what_i
         ('{"role": "rr", "actions": {"Ack": "allow"}}', "invalid number of parts"),
         ('{"role": "rr", "actions": {"Ack": "allow:"}}', "invalid entity length"),
         ('{"role": "rr", "actions": {"Ack": "may:*"}}', "action can only be: deny or allow"),
-        ('{"role": "\\ud800\\ud800", "actions": {"Ack": "allow:*"}}', "not Unicode text"),
+        ('{"role": "\\ud800\\ud800", "actions": {"Ack": "allow:*"}}', "must come in pairs"),
     ],
 )
 async def test_a_malformed_role_document_is_refused_in_the_known_words(

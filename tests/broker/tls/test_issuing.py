@@ -159,7 +159,7 @@ def test_the_command_says_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys:
     ("argument", "said"),
     [
         ("--hosts=a b", "'a b' is neither a host name nor an address"),
-        ("--hosts=", "'' is neither a host name nor an address"),
+        ("--hosts=a,", "'' is neither a host name nor an address"),
         ("--members=0", "'0' is not allowed; allowed: a whole number from 1 to 31"),
         ("--days=x", "'x' is not allowed; allowed: a whole number from 1 to 3650"),
         ("--cluster-id=a b", "'a b' is not a cluster id"),

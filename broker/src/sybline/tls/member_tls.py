@@ -13,8 +13,8 @@ from sybline.tls.grpc_credentials import server_credentials
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
-from sybline.util.fail_stop import Die
-from sybline.util.tasks import Pause, supervise
+from sybline.util.fail_stop import Die, supervise
+from sybline.util.tasks import Pause
 
 ClientAuth = Literal["required", "optional", "none"]
 
