@@ -105,92 +105,93 @@ class AccountsServicer:
     """Missing associated documentation comment in .proto file."""
 
     def WhoAmI(self, request, context):
-        """The caller: its name, roles, rights, and when its session ends.
+        """Returns the caller's name, roles and permissions, and when its token expires.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RenewSession(self, request, context):
-        """Let the token of this call last as long as a new one. Sessions in use need no new login.
+        """Extends the caller's token to the lifetime of a new one, so an active session needs no new login.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckAccess(self, request, context):
-        """May a user do this, and if not, why? About the caller itself: needs no right; about others: ListAccounts.
+        """Checks whether a user may perform an action, and says why. Checking another user requires ListAccounts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListUsers(self, request, context):
-        """Needs ListAccounts; with password hashes also the role ROOT.
+        """Lists users. Requires ListAccounts, and the role ROOT to include password hashes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateUser(self, request, context):
-        """Create a user, with roles. Needs CreateUser, and AssignRole for the roles.
+        """Creates a user. Requires CreateUser, and AssignRole if roles are given.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteUser(self, request, context):
-        """Delete a user; its sessions end. Needs DeleteUser.
+        """Deletes a user and revokes its sessions. Requires DeleteUser.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AssignRole(self, request, context):
-        """Needs AssignRole; only a user with the role ROOT gives ROOT.
+        """Assigns a role to a user. Requires AssignRole; only a user with the role ROOT can assign ROOT.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UnassignRole(self, request, context):
-        """Needs UnassignRole; only a user with the role ROOT takes ROOT away.
+        """Removes a role from a user. Requires UnassignRole; only a user with the role ROOT can remove ROOT.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListRoles(self, request, context):
-        """Needs ListAccounts.
+        """Lists roles. Requires ListAccounts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PutRole(self, request, context):
-        """Create a role, or replace its document; users that have it have the new rights at once. Needs CreateRole; for a
-        role that users have also AssignRole.
+        """Creates or replaces a role. The new permissions apply to its users immediately. Requires CreateRole, and also
+        AssignRole if the role is assigned to a user.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRole(self, request, context):
-        """Delete a role that no user has. Needs DeleteRole.
+        """Deletes a role that is not assigned to any user. Requires DeleteRole.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSessions(self, request, context):
-        """Logins that have not ended. About other users: needs ListAccounts.
+        """Lists active sessions. Listing those of other users requires ListAccounts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndSessions(self, request, context):
-        """End a session, or all of a user; messages that it has go back to their queues. About other users: needs DeleteUser.
+        """Revokes one session, or all sessions of a user, and requeues their unacked messages. Revoking the sessions of other
+        users requires DeleteUser.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

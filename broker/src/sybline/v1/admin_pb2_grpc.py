@@ -105,92 +105,94 @@ class AdminServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListMembers(self, request, context):
-        """The members of the cluster, and the state of each.
+        """Lists the members of the cluster and the state of each.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddMember(self, request, context):
-        """Let a running, empty member in, as a learner: it receives everything and counts for nothing until it is promoted.
+        """Adds a running, empty member as a learner. It replicates the log but does not vote until it is promoted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def IdentifyMember(self, request, context):
-        """The identity of the member at an address, also if it belongs to another cluster or to none. Changes nothing.
+        """Returns the identity of the member at an address, even if it belongs to another cluster or to none. Read-only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PromoteMember(self, request, context):
-        """Make a learner that has caught up a voter.
+        """Promotes a learner that has caught up to a voter.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveMember(self, request, context):
-        """Take a member out, for good: its id is never used again. A leader hands over first.
+        """Removes a member permanently; its id is never reused. A leader transfers leadership first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateMember(self, request, context):
-        """Change the address at which the others reach a member.
+        """Changes the peer address of a member.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TakeMessages(self, request, context):
-        """Let a new cluster take messages now, although fewer members vote than Configuration.voters_awaited.
+        """Makes a new cluster accept publishes now, although it has fewer voters than Configuration.voters_awaited.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Let another member lead. No publish fails; they wait for the moment it takes.
+        """Transfers leadership to another member. Publishes wait briefly and do not fail.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MemberStatus(self, request, context):
-        """The called member alone: its identity, whether it serves, and its log. Answers at once, also without a leader.
+        """Returns the identity, readiness and log state of the called member. Responds immediately, even without a leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MayStop(self, request, context):
-        """May this member be stopped now, without danger for the service? Ask before each disruption, one at a time.
+        """Checks whether a member can be stopped now without losing availability. Call it before each disruption, and stop
+        one member at a time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSettings(self, request, context):
-        """The settings that are the same on all members. Needs a session, and no right.
+        """Lists the cluster-wide settings. Requires a session but no permission.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateSettings(self, request, context):
-        """Set some of them, or give up what was set earlier. What is set here outweighs the configuration of the members.
+        """Sets or resets cluster-wide settings. A value set here overrides the configuration of the members.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetPassword(self, request, context):
-        """Give another user a new password, without the old one; all sessions of that user end. Needs no ManageCluster but
-        CreateUser, DeleteUser and AssignRole, and the role ROOT if that user has it. The own one: MQ.ChangePassword.
+        """Sets another user's password without the old one, and revokes that user's sessions. Requires CreateUser, DeleteUser
+        and AssignRole instead of ManageCluster, and the role ROOT if that user has it. To change your own password, use
+        MQ.ChangePassword.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

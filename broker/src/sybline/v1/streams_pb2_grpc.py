@@ -50,18 +50,19 @@ class StreamsServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Publish(self, request_iterator, context):
-        """Messages in, confirms out. A confirmed message is fsynced on a majority of members. A proxy may close an idle
-        stream, which loses nothing: open another one for the next frame.
+        """Publishes messages and returns publisher confirms. A confirmed message is fsynced on a majority of members. A proxy
+        may close an idle stream, which loses nothing: open another one for the next frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Consume(self, request_iterator, context):
-        """Messages of one queue out, answers to them in. Each stream is a consumer of its own, so the streams of one user share
-        the queue. A message stays with its stream until it is answered, for up to an hour. When the stream breaks or is
-        cancelled, messages without an answer go to other consumers within seconds, and a message that was the only one has
-        failed. When the client ends the stream by sending no more, they go at once, and none has failed.
+        """Delivers the messages of one queue, and receives their acks and nacks. Each stream is a separate consumer, so the
+        streams of one user compete for messages. A message stays leased to its stream until it is acked or nacked, for up
+        to an hour. If the stream breaks or is cancelled, its unacked messages are requeued within seconds; this counts as
+        a failed attempt if there was only one. If the client half-closes the stream, they are requeued immediately and no
+        attempt is counted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
