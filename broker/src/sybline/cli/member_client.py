@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.cli.stopping import finish
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
-from sybline.client.errors import read_reason
+from sybline.client.errors import classify, read_reason
 from sybline.v1 import accounts_pb2, mq_pb2
 
 CALL_S: Final = 30.0  # one call; the command's own time may end it earlier
@@ -46,7 +46,8 @@ class CallFailed(CommandFailed):
 
     def __init__(self, server: str, error: grpc.aio.AioRpcError) -> None:
         self.code = error.code()
-        self.reason = read_reason(error)
+        self.failure = classify(error)
+        self.reason = self.failure.reason
         text = " ".join((error.details() or "no reason given").split())
         if self.reason == "NO_LEADER":  # old clients need the member's words, which explain little
             text = _NOBODY_LEADS
@@ -59,34 +60,19 @@ class CallFailed(CommandFailed):
         super().__init__(f"{where}{text} ({', '.join(names)})")
 
     @property
+    def is_transient(self) -> bool:
+        """Return whether a retry is likely to succeed within seconds. The call may have taken effect."""
+        return self.failure.is_transient and not self.failure.is_too_large
+
+    @property
     def is_outcome_unknown(self) -> bool:
-        """Return whether the member may have carried out the request."""
-        if self.reason:
-            return self.reason == "OUTCOME_UNKNOWN"
-        # No answer arrived. Only gRPC's own refusal of a request that is too large means that no member has seen it.
-        return self.code is not grpc.StatusCode.RESOURCE_EXHAUSTED
+        """Return whether the call may have taken effect."""
+        return self.failure.is_outcome_unknown and not self.failure.is_too_large
 
     @property
-    def is_absent(self) -> bool:
-        """Return whether no member could be reached."""
-        return not self.reason and self.code is grpc.StatusCode.UNAVAILABLE
-
-    @property
-    def is_passing(self) -> bool:
-        """Return whether nothing was done and the same call may succeed soon."""
-        return self.reason in ("NO_LEADER", "BEHIND", "NOT_APPLIED", "PENDING", "OVERLOADED", "TOO_FEW_VOTERS")
-
-    @property
-    def is_outrun(self) -> bool:
-        """Return whether the cluster changed after the command had looked at it; then the command has to look again."""
+    def is_conflict(self) -> bool:
+        """Return whether the membership changed after the command had read it, so the command must read it again."""
         return self.reason in ("VERSION", "NOT_CAUGHT_UP")
-
-    @property
-    def may_log_in_later(self) -> bool:
-        """Return whether another login may succeed. If this one opened a session after all, that ends by time."""
-        # A member that is just stopping answers a new call with CANCELLED.
-        is_cut_off = self.code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
-        return self.is_absent or self.is_passing or is_cut_off or self.reason == "OUTCOME_UNKNOWN"
 
 
 class MemberClient:
@@ -171,8 +157,7 @@ class MemberClient:
             except CallFailed as error:
                 if error.is_outcome_unknown:
                     ends_s = min(ends_s, began_s + repeated_for_s)
-                may_help = error.is_outcome_unknown or error.is_passing
-                if not may_help or min(self.left_s, ends_s - clock()) <= PAUSE_S:
+                if not error.is_transient or min(self.left_s, ends_s - clock()) <= PAUSE_S:
                     if math.isinf(ends_s):
                         raise
                     raise CommandFailed(f"{error}; whether this was done is unknown") from error
@@ -198,13 +183,13 @@ class MemberClient:
                 error = CallFailed(self._called, raised)
             except CallFailed as raised:
                 error = raised
-            if not needs_leader and (error.is_passing or error.reason == "DISK_FULL"):
+            if not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL"):
                 return self._connection.show_password()
-            if error.is_absent:
+            if error.failure.is_unreachable:
                 self._connection.use_next()
             else:
                 heard_s = clock()
-            is_hopeless = not error.may_log_in_later or clock() >= heard_s + _RESTART_S
+            is_hopeless = not error.is_transient or clock() >= heard_s + _RESTART_S
             if is_hopeless or self.left_s <= 2 * _LOG_IN_PAUSE_S:
                 raise error
             await asyncio.sleep(_LOG_IN_PAUSE_S)
@@ -219,7 +204,7 @@ class MemberClient:
         try:
             await self._keeper.renew()
         except CallFailed as error:
-            if error.is_absent:
+            if error.failure.is_unreachable:
                 raise
 
     def keep_session(self) -> str:

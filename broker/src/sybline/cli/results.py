@@ -82,7 +82,7 @@ async def show_result(client: "MemberClient", arguments: Namespace, look: Callab
                 shown = await look()
                 break
             except CallFailed as error:  # a member that restarts, or a cluster that elects a leader
-                if not (error.is_passing or error.is_outcome_unknown):
+                if not error.is_transient:
                     raise
                 print(f"sybline: {error}; trying again", file=sys.stderr, flush=True)
 

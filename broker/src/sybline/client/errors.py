@@ -1,7 +1,7 @@
 """The errors of the client. Each says whether the same call may be repeated."""
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import grpc
 from google.rpc import (  # type: ignore[import-untyped]  # ships no types
@@ -10,18 +10,9 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
 )
 
 from sybline.client import compat
+from sybline.client.retries import Failure
 
 _DETAILS_KEY: Final = "grpc-status-details-bin"
-NOT_CONNECTED: Final = "failed to connect"  # how gRPC's text begins if a call has not left this process
-_MAY_RETRY: Final = ("NOT_APPLIED", "OUTCOME_UNKNOWN")  # also without a delay that the member suggests
-_PASSING: Final = (
-    grpc.StatusCode.UNAVAILABLE,
-    grpc.StatusCode.UNKNOWN,
-    grpc.StatusCode.CANCELLED,
-    grpc.StatusCode.DEADLINE_EXCEEDED,
-    grpc.StatusCode.RESOURCE_EXHAUSTED,
-    grpc.StatusCode.INTERNAL,
-)
 
 
 class BrokerError(compat.ErrorAliases, Exception):
@@ -105,26 +96,21 @@ def __getattr__(name: str) -> Any:
     return compat.find_old_class(name, globals())
 
 
-class _Details(NamedTuple):
-    """The facts that members add to each error, for programs."""
-
-    reason: str = ""  # "": no member answered, because the connection failed
-    retryable: bool = False
-
-
-def _read_details(error: grpc.aio.AioRpcError) -> _Details:
+def classify(error: grpc.aio.AioRpcError) -> Failure:
+    """Return a gRPC error as the retry policy sees it, with the details that the member attached."""
+    code, text = error.code().name, error.details() or ""
     info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
     for key, value in error.trailing_metadata() or ():
         if key == _DETAILS_KEY:
             details = status_pb2.Status.FromString(value).details
             reason = next((str(info.reason) for detail in details if detail.Unpack(info)), "")
-            return _Details(reason, reason in _MAY_RETRY or any(detail.Unpack(retry) for detail in details))
-    return _Details()
+            return Failure(code, reason, text, has_retry_delay=any(detail.Unpack(retry) for detail in details))
+    return Failure(code, "", text)
 
 
 def read_reason(error: grpc.aio.AioRpcError) -> str:
     """Return the reason that members send with each error; "": no member answered, because the connection failed."""
-    return _read_details(error).reason
+    return classify(error).reason
 
 
 def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
@@ -142,18 +128,14 @@ def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
 
 def is_passing(error: grpc.aio.AioRpcError) -> bool:
     """Return whether the call may succeed at another member, or later. Members say so; otherwise the code counts."""
-    details = _read_details(error)
-    return details.retryable if details.reason else error.code() in _PASSING
+    return classify(error).is_retryable
 
 
 def is_outcome_unknown(error: grpc.aio.AioRpcError) -> bool:
     """Return whether a member may have carried out the call that failed."""
-    reason = read_reason(error)
-    if reason:
-        return reason == "OUTCOME_UNKNOWN"
-    return is_passing(error) and not (error.details() or "").startswith(NOT_CONNECTED)
+    return classify(error).is_outcome_unknown
 
 
 def is_too_large(error: grpc.aio.AioRpcError) -> bool:
     """Return whether gRPC itself rejected a request for its size, before the member could give a reason."""
-    return error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in (error.details() or "")
+    return classify(error).is_too_large

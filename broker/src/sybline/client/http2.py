@@ -37,7 +37,7 @@ from sybline.addresses import host_and_port
 from sybline.client import forks
 from sybline.client.access import Access, Certificates
 from sybline.client.calls import Call, Channel
-from sybline.client.errors import NOT_CONNECTED
+from sybline.client.retries import NOT_CONNECTED
 
 PING_S: Final = 15.0  # members disconnect clients that ask more often than every 10 s
 PONG_S: Final = 5.0

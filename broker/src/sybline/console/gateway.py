@@ -11,12 +11,11 @@ import grpc
 
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, Connection
-from sybline.client.errors import read_reason
+from sybline.client.errors import classify
 from sybline.v1 import mq_pb2
 
 CALL_S: Final = 10.0
 LOOK_S: Final = 3.0  # a page that shows no news for longer would look broken
-_NOTHING_DONE: Final = ("NO_LEADER", "NOT_APPLIED", "BEHIND", "OVERLOADED")
 
 
 class Gateway:
@@ -67,7 +66,8 @@ class Gateway:
                 failed = error
                 if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     self._first = (place + 1) % members
-                if error.code() is not grpc.StatusCode.UNAVAILABLE or read_reason(error) not in ("", *_NOTHING_DONE):
+                failure = classify(error)
+                if not (failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")):
                     raise
             else:
                 self._first = place

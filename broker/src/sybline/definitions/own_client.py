@@ -1,14 +1,13 @@
 """A client without a connection: the same checks, rights and errors as for any other."""
 
-from typing import Any, Final
+from typing import Any
 
 from sybline import limits
 from sybline.api.error_texts import CallError
 from sybline.auth.tokens import new_token
+from sybline.client.retries import Failure
 from sybline.errors import SyblineError
 from sybline.rest.calls import Answering, find_method
-
-_PASSING: Final = ("ABORTED", "DEADLINE_EXCEEDED", "UNAVAILABLE", "UNKNOWN")
 
 
 class OwnClient:
@@ -31,7 +30,8 @@ class OwnClient:
         found = find_method(service or "Admin", name)
         answer = await self._answering(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
         if isinstance(answer, CallError):
-            raise SyblineError(answer.text) if answer.code in _PASSING else answer
+            failure = Failure(answer.code, answer.reason, has_retry_delay=answer.retry_after_s is not None)
+            raise SyblineError(answer.text) if failure.is_retryable else answer
         return found.answer.FromString(answer)
 
 

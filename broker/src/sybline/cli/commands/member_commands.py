@@ -92,7 +92,7 @@ class _Command:
                 answer = await self.client.call(method, request)
             except CallFailed as error:
                 may_be_made = may_be_made or error.is_outcome_unknown
-                if not (error.is_outcome_unknown or error.is_passing):
+                if not error.is_transient:
                     return await self._find_outcome(error, is_done, may_be_made=may_be_made)
                 last = error
             else:
@@ -165,7 +165,7 @@ async def _wait_for_listener(session: _Command, address: str) -> None:
             await session.client.call("IdentifyMember", admin.IdentifyMemberRequest(address=address))
             return
         except CallFailed as error:
-            is_early = error.is_passing or error.reason == "UNREACHABLE"
+            is_early = error.failure.is_busy or error.reason == "UNREACHABLE"
             if not is_early or clock() + PAUSE_S >= ends_s:
                 raise
             if not is_told:
@@ -184,7 +184,7 @@ async def _promote_when_caught_up(session: _Command, member: admin.Member) -> ad
             if configuration is not None:
                 return configuration
         except CallFailed as error:
-            if not (error.is_outcome_unknown or error.is_passing or error.is_outrun):
+            if not (error.is_transient or error.is_conflict):
                 raise
             if not text or session.client.left_s > PAUSE_S:  # otherwise the call failed because our own time ended
                 text = str(error)

@@ -1,0 +1,56 @@
+"""The retry policy of the Python client, the command line, the console and the loader of definitions."""
+
+from typing import Final, NamedTuple
+
+# The cluster could not serve the call and did nothing. This usually lasts for seconds, as an election does.
+_BUSY_REASONS: Final = ("NO_LEADER", "BEHIND", "NOT_APPLIED", "PENDING", "OVERLOADED", "TOO_FEW_VOTERS")
+# Without a reason no member responded, so the status code comes from gRPC or from a proxy.
+_TRANSPORT_CODES: Final = ("UNAVAILABLE", "UNKNOWN", "CANCELLED", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED", "INTERNAL")
+NOT_CONNECTED: Final = "failed to connect"  # gRPC's error text begins so if the call never left this process
+
+
+class Failure(NamedTuple):
+    """A failed call, classified for the decision whether to retry it."""
+
+    code: str  # name of the gRPC status code
+    reason: str = ""  # from the member's ErrorInfo; empty if no member responded
+    text: str = ""
+    has_retry_delay: bool = False  # the member sent RetryInfo
+
+    @property
+    def is_retryable(self) -> bool:
+        """Return whether the same call may succeed later or on another member.
+
+        This includes conditions that can last long, such as a full queue or disk. A caller that should report those at
+        once uses `is_transient`.
+        """
+        return self.has_retry_delay or self.is_transient
+
+    @property
+    def is_transient(self) -> bool:
+        """Return whether a retry is likely to succeed within seconds. The call may have taken effect."""
+        if self.reason:
+            return self.is_busy or self.reason == "OUTCOME_UNKNOWN"
+        return self.code in _TRANSPORT_CODES
+
+    @property
+    def is_busy(self) -> bool:
+        """Return whether a member reported that it did nothing and that a retry may succeed soon."""
+        return self.reason in _BUSY_REASONS
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Return whether the connection to the member failed."""
+        return not self.reason and self.code == "UNAVAILABLE"
+
+    @property
+    def is_too_large(self) -> bool:
+        """Return whether gRPC rejected the request for its size, before a member saw it."""
+        return self.code == "RESOURCE_EXHAUSTED" and "larger than max" in self.text
+
+    @property
+    def is_outcome_unknown(self) -> bool:
+        """Return whether the call may have taken effect, so that only an idempotent call may be retried."""
+        if self.reason:
+            return self.reason == "OUTCOME_UNKNOWN"
+        return self.is_transient and not self.text.startswith(NOT_CONNECTED)
