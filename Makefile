@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base clean
+.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -42,7 +42,14 @@ sync: $(STAMP)  ## install everything into .venv, from the hashed lock
 run: $(RUNS)  ## three members on loopback: shows a publish, a killed leader and a consume, then serves until Ctrl-C
 	@exec $(BIN)/sybline dev --members 3 --data-dir dev_data --demo --restart
 
-test: lint imports proto-check  ## everything that must pass before a commit (10 to 12 minutes on 2 cores)
+test: lint proto-check  ## lint, types and the quick tests: under 3 minutes on 2 cores, with only Python and make
+	@$(MAKE) --no-print-directory -j2 quick types imports
+
+quick: sync
+	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" tests/integration/test_smoke.py tests/test_*.py \
+	  tests/broker tests/operator tests/simulation
+
+test-all: lint imports proto-check  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
 	@$(MAKE) --no-print-directory -j2 integration clockless
 	@$(MAKE) --no-print-directory unit WORKERS=$$(($(WORKERS) + 1)) TESTS="$(CLOCKLESS:%=--ignore=%)"
 
@@ -149,12 +156,15 @@ examples: sync  ## the programs of docs/examples: written into their pages, buil
 	$(BIN)/python -m tests.examples.pages
 	$(BIN)/pytest --durations=3 tests/examples
 
+docs: sync  ## build the manual into build/site; a broken link is an error
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+
 pictures: sync  ## the pictures in docs/console.md (needs chromium)
 	$(BIN)/python -m tests.pictures
 
 E2E = $(BIN)/python -m tests.e2e.cluster run $(if $(KEEP),--keep) --limit-s $(or $(LIMIT_S),$(if $(LONG),14400,1800)) -- $(MAKE) --no-print-directory
 
-e2e: sync  ## on a real Kubernetes: KUBECONFIG's, else kind, else ../shared/cluster; LONG=1: all of it, KEEP=1: leaves it running
+e2e: sync  ## on a real Kubernetes: KUBECONFIG's, else kind; LONG=1: all of it, KEEP=1: leaves it running
 	$(E2E) e2e-here
 
 e2e-crash: LONG = 1

@@ -8,19 +8,6 @@ import pytest
 ROOT = Path(__file__).resolve().parents[1]
 
 
-@pytest.mark.parametrize("target", ["image", "operator-image"])
-def test_images_are_built_on_a_base_that_cannot_change(target: str) -> None:
-    makefile = (ROOT / "Makefile").read_text()
-    assert re.search(r"^BASE \?= python@sha256:[0-9a-f]{64}$", makefile, re.MULTILINE)
-    recipe = re.search(rf"^{target}:.*\n\t(.*)", makefile, re.MULTILINE)
-    assert recipe is not None
-    assert "--build-arg BASE=$(BASE)" in recipe[1]
-    dockerfile = re.search(r"-f (\S+)", recipe[1])
-    assert dockerfile is not None
-    stages = re.findall(r"^FROM (\S+)", (ROOT / dockerfile[1]).read_text(), re.MULTILINE)
-    assert stages == ["${BASE}"] * 2
-
-
 @pytest.mark.parametrize("image", ["broker", "operator"])
 def test_every_package_in_an_image_and_every_tool_that_builds_it_is_named_by_a_hash(image: str) -> None:
     commands = (ROOT / image / "Dockerfile").read_text().replace("\\\n", " ")

@@ -4,13 +4,12 @@ import ast
 import re
 import subprocess
 import symtable
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
-FUNCTION_LINES_REPORTED = 60
 
 
 def tracked(*patterns: str) -> list[Path]:
@@ -189,17 +188,3 @@ def test_locks_have_hashes_and_no_addresses(lock: str) -> None:
     text = (ROOT / f"requirements/{lock}.txt").read_text(encoding="utf-8")
     assert "--hash=sha256:" in text
     assert "://" not in text
-
-
-def test_long_functions_are_reported(record_property: Callable[[str, object], None]) -> None:
-    """Not a limit: the list is for the reviewer."""
-    rows = []
-    for path in own_modules():
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                lines = (node.end_lineno or node.lineno) - node.lineno + 1
-                if lines > FUNCTION_LINES_REPORTED:
-                    rows.append((lines, f"{path.relative_to(ROOT)}:{node.lineno} {node.name}"))
-    for lines, where in sorted(rows, reverse=True):
-        print(f"{lines} lines: {where}")
-    record_property("long_functions", len(rows))

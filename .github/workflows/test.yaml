@@ -12,6 +12,10 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    # .ci/run installs Debian's packages as root, and the tests of full disks mount file systems.
+    container:
+      image: python:${{ matrix.python }}-bookworm
+      options: --privileged --init
     strategy:
       fail-fast: false
       matrix:
@@ -20,17 +24,9 @@ jobs:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683  # v4.2.2
         with:
           persist-credentials: false
-          fetch-depth: 0  # tests run the first release, installed from its commit
-      - uses: actions/setup-python@a26af69be951a213d495a4c3e4e4022e16d87065  # v5.6.0
-        with:
-          python-version: ${{ matrix.python }}
-          cache: pip
-          cache-dependency-path: requirements/dev.txt
-      # Ubuntu keeps mounts from users' own namespaces, which the tests with full disks need.
-      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make test
-        env:
-          TESTS_MUST_RUN: "1"
+          fetch-depth: 0  # tests run earlier releases, installed from their commits
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run test docs test-all
   lowest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

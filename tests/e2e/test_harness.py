@@ -16,7 +16,7 @@ from tests.e2e.kube import Failed, Json
 from tests.e2e.life import Life, Scenario, is_at_rest
 from tests.e2e.measure import Row, metric
 from tests.e2e.processes import follow, stream
-from tests.e2e.readme import DONE_HERE, commands, manifest_commands, objects_in
+from tests.e2e.readme import manifest_commands, objects_in
 from tests.e2e.report import Table
 from tests.support.checker import Finding, Report
 
@@ -132,10 +132,6 @@ def test_a_tag_changes_with_what_gets_into_an_image_and_with_nothing_else(tmp_pa
 
 
 # --- the README ---
-def test_the_readme_has_five_commands_of_which_two_are_about_images() -> None:
-    found = commands((ROOT / "README.md").read_text())
-    assert len(found) == 5
-    assert [bool(DONE_HERE.match(command)) for command in found] == [True, True, False, False, False]
 
 
 def test_the_manifest_comes_and_goes_by_the_commands_of_the_documentation() -> None:

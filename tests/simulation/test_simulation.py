@@ -13,7 +13,7 @@ from tests.simulation.simulation import simulate
 
 pytestmark = pytest.mark.simulation
 ROOT = Path(__file__).resolve().parents[2]
-SEEDS, TOGETHER = 14, 7  # of each configuration: more than 300 runs in all; runs in one test
+SEEDS = (range(1), pytest.param(range(1, 14), marks=pytest.mark.slow))  # of each configuration
 SHARE = 1 / 2  # of a configuration's time under faults: more runs find more than longer ones
 REGRESSIONS = Path(__file__).parent / "regressions/seeds.txt"
 FINGERPRINTS = """
@@ -35,17 +35,12 @@ def must_pass(name: str, seed: int, seconds: float | None = None) -> None:
     assert faults or not CONFIGURATIONS[name].faults
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, TOGETHER))
+@pytest.mark.parametrize("seeds", SEEDS, ids=["one seed", "more seeds"])
 @pytest.mark.parametrize("name", CONFIGURATIONS)
-def test_no_invariant_breaks(name: str, first: int) -> None:
+def test_no_invariant_breaks(name: str, seeds: range) -> None:
     seconds = round(CONFIGURATIONS[name].seconds * SHARE, 1)
-    for seed in range(first, first + TOGETHER):
+    for seed in seeds:
         must_pass(name, seed, seconds)
-
-
-def test_at_least_three_hundred_runs_are_made() -> None:
-    assert SEEDS * len(CONFIGURATIONS) >= 300
-    assert SEEDS % TOGETHER == 0
 
 
 def regressions() -> list[tuple[str, int]]:

@@ -439,12 +439,6 @@ def test_clients_share_an_address_in_a_pod_unless_the_settings_say_otherwise() -
 
 
 # --- documentation ---
-def test_every_key_is_documented_with_default_bounds_and_meaning() -> None:
-    document = (ROOT / "docs/configuration.md").read_text(encoding="utf-8")
-    for key in KEYS.values():
-        default = "required" if key.is_required else f"`{key.default}`" if key.default else ""
-        live = "cluster" if key.is_common else "yes" if key.is_live else ""
-        assert f"| `{key.path}` | {default} | {key.allowed} | {live} | {key.purpose} |" in document
 
 
 def test_every_variable_of_earlier_versions_is_documented() -> None:

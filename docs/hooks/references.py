@@ -1,0 +1,172 @@
+"""An MkDocs hook that generates the references from the source: it replaces `<!-- generated: NAME -->` in a page."""
+
+import argparse
+import ast
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import groupby
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+from sybline import limits
+from sybline.cli.main import build_parser
+from sybline.config.settings import KEYS
+from sybline_operator.metrics import Metrics
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+_MARKER: Final = re.compile(r"<!-- generated: ([\w-]+) -->")
+_LIMITS: Final = (
+    ("Message body, by default (`limits.body_bytes_max`)", "BODY_BYTES_DEFAULT"),
+    ("Message body, at the highest setting", "BODY_BYTES_MAX"),
+    ("Request or frame with several messages", "MESSAGE_BYTES_MAX"),
+    ("Headers of a message", "HEADERS_MAX"),
+    ("Size of all headers of a message", "HEADERS_BYTES_MAX"),
+    ("Queue name or routing key", "QUEUE_NAME_BYTES_MAX"),
+    ("Queues", "QUEUES_MAX"),
+    ("Messages in a queue, by default", "QUEUE_MESSAGES_DEFAULT"),
+    ("Messages in a queue, at the highest setting", "QUEUE_NUMBER_MAX"),
+    ("Bindings", "BINDINGS_MAX"),
+    ("Queues of one routing key", "QUEUES_PER_KEY_MAX"),
+    ("Entries in the access list of a queue", "ACCESS_LIST_ENTRIES_MAX"),
+    ("Consumers of a queue", "CONSUMERS_PER_QUEUE_MAX"),
+    ("Unacked messages of a consumer that fetches", "LEASED_PER_CONSUMER_MAX"),
+    ("Messages in one fetch", "FETCH_AMOUNT_MAX"),
+    ("Ids in one batch ack or nack", "BATCH_IDS_MAX"),
+    ("Streams and long polls of a member", "LONG_CALLS_MAX"),
+    ("Streams and long polls of one user on a member", "LONG_CALLS_PER_USER_MAX"),
+    ("Long poll", "FETCH_WAIT_MS_MAX"),
+    ("Lease, with all renewals", "LEASE_RENEWAL_MS_MAX"),
+    ("Delay of a nack", "RETURN_DELAY_MS_MAX"),
+    ("Idempotency key", "IDEMPOTENCY_KEY_BYTES_MAX"),
+    ("Idempotency keys that are remembered", "IDEMPOTENCY_KEYS_MAX"),
+    ("Deduplication by idempotency key", "IDEMPOTENCY_WINDOW_MS"),
+    ("Stream producers that are remembered", "PRODUCERS_MAX"),
+    ("Deduplication for an idle stream producer", "PRODUCER_IDLE_MS"),
+    ("Users", "USERS_MAX"),
+    ("Roles", "ROLES_MAX"),
+    ("Roles of a user", "ROLES_PER_USER_MAX"),
+    ("Sessions", "SESSIONS_MAX"),
+    ("Sessions of a user", "SESSIONS_PER_USER_MAX"),
+    ("Password", "PASSWORD_BYTES_MAX"),
+)
+
+
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """Fill in the references of a page."""
+    return _MARKER.sub(lambda marker: "\n\n".join(REFERENCES[marker[1]]()), markdown)
+
+
+def _table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    def cell(value: object) -> str:
+        parts = " ".join(str(value).split()).split("`")
+        parts[::2] = [part.replace("<", "&lt;").replace("|", "\\|") for part in parts[::2]]  # outside code spans
+        return "`".join(parts)
+
+    return "\n".join(f"| {' | '.join(map(cell, row))} |" for row in (head, ["---"] * len(head), *rows))
+
+
+def _commands(parser: argparse.ArgumentParser | None = None) -> Iterator[str]:
+    parser = parser or build_parser()
+    yield f"{'#' * max(2, len(parser.prog.split()))} {parser.prog}"
+    yield f"```text\n{parser.format_help()}```"
+    for action in parser._actions:  # argparse has no public way to list subcommands
+        if isinstance(action, argparse._SubParsersAction):
+            for command in dict.fromkeys(action.choices.values()):
+                yield from _commands(command)
+
+
+def _settings() -> Iterator[str]:
+    for section, keys in groupby(KEYS.values(), lambda key: key.path.rpartition(".")[0]):
+        yield f"## {section or 'Top level'}"
+        yield _table(
+            ("key", "default", "allowed", "live", "meaning"),
+            (
+                (
+                    f"`{key.path}`",
+                    "required" if key.is_required else key.default and f"`{key.default}`",
+                    key.allowed,
+                    "cluster" if key.is_common else "yes" if key.is_live else "",
+                    key.purpose,
+                )
+                for key in keys
+            ),
+        )
+
+
+def _metrics() -> Iterator[str]:
+    # Members define their metrics in tables of several shapes, but always by `Family(name, kind, help)`.
+    sources = (ROOT / "broker/src/sybline/telemetry").glob("*.py")
+    families = [
+        [ast.literal_eval(argument) for argument in node.args]
+        for source in sources
+        for node in ast.walk(ast.parse(source.read_text(encoding="utf-8")))
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "Family"
+    ]
+    head = ("metric", "type", "meaning")
+    yield "## Members"
+    yield _table(head, ((f"`{name}`", kind, text) for name, kind, text in sorted(families)))
+    yield "## Operator"
+    yield _table(
+        head,
+        (
+            (f"`{each.name}{'_total' if each.type == 'counter' else ''}`", each.type, each.documentation)
+            for each in Metrics().registry.collect()
+            if each.name.startswith("sybline_")
+        ),
+    )
+    yield "## Alerts"
+    groups = _read_yaml("charts/sybline-operator/files/alerts.yaml")["groups"]
+    rules = (rule for group in groups for rule in group["rules"])
+    yield _table(
+        ("alert", "severity", "summary"),
+        (
+            (f"`{rule['alert']}`", rule["labels"]["severity"], re.sub("{{.*?}}", "…", rule["annotations"]["summary"]))
+            for rule in rules
+        ),
+    )
+
+
+def _limits() -> Iterator[str]:
+    yield _table(("what", "limit"), ((what, _with_unit(name, getattr(limits, name))) for what, name in _LIMITS))
+
+
+def _with_unit(name: str, value: int) -> str:
+    units: tuple[tuple[int, str], ...] = ((1, ""),)
+    if "_BYTES" in name:
+        units = ((limits.MIB, "MiB"), (limits.KIB, "KiB"), (1, "bytes"))
+    elif "_MS" in name:
+        units = ((3_600_000, "h"), (60_000, "min"), (1_000, "s"), (1, "ms"))
+    size, unit = next((size, unit) for size, unit in units if value % size == 0 and (size == 1 or value < 1024 * size))
+    return f"{value // size:,} {unit}"
+
+
+def _crd() -> Iterator[str]:
+    [version] = _read_yaml("operator/src/sybline_operator/resource/crd.yaml")["spec"]["versions"]
+    for part in ("spec", "status"):
+        yield f"## {part}"
+        schema = version["schema"]["openAPIV3Schema"]["properties"][part]
+        yield _table(("field", "type", "default", "meaning"), _fields(schema, ""))
+
+
+def _fields(schema: dict[str, Any], prefix: str) -> Iterator[tuple[str, ...]]:
+    for name, field in schema.get("properties", {}).items():
+        kind = ", ".join(f"`{value}`" for value in field.get("enum", ())) or field.get("type", "integer or string")
+        default = yaml.safe_dump(field["default"]).removesuffix("...\n").strip() if "default" in field else "{}"
+        yield f"`{prefix}{name}`", kind, "" if default == "{}" else f"`{default}`", field.get("description", "")
+        yield from _fields(field, f"{prefix}{name}.")
+        yield from _fields(field.get("items", {}), f"{prefix}{name}[].")
+
+
+def _read_yaml(path: str) -> Any:
+    return yaml.safe_load((ROOT / path).read_text(encoding="utf-8"))
+
+
+REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
+    "commands": _commands,
+    "settings": _settings,
+    "metrics": _metrics,
+    "limits": _limits,
+    "crd": _crd,
+}

@@ -1,0 +1,95 @@
+site_name: Sybline
+site_description: A replicated message broker for Kubernetes
+site_dir: build/site
+strict: true
+use_directory_urls: false  # so that the site also opens from the file system
+exclude_docs: |
+  hooks/
+  examples/**/node_modules/
+  examples/**/target/
+not_in_nav: |
+  adr/*
+validation:
+  omitted_files: warn
+  anchors: warn
+theme:
+  name: material
+  font: false  # no request leaves for another host
+  features: [content.code.copy, navigation.sections, navigation.tabs, search.highlight]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+hooks:
+  - docs/hooks/references.py
+  - docs/hooks/repository_links.py
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [broker/src]
+          options:
+            heading_level: 3
+            inherited_members: true
+            filters: ["!^_"]
+            members_order: source
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+markdown_extensions:
+  - pymdownx.snippets: {check_paths: true}
+  - pymdownx.superfences
+  - pymdownx.highlight
+  - toc: {permalink: true, slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}}
+nav:
+  - Guide:
+      - clients.md
+      - celery.md
+      - rest.md
+      - console.md
+      - administration.md
+      - configuration.md
+      - tls.md
+      - performance.md
+  - Kubernetes and operations:
+      - kubernetes.md
+      - operations/README.md
+      - operations/install.md
+      - operations/upgrade.md
+      - operations/scale.md
+      - operations/storage.md
+      - operations/replace-a-node.md
+      - operations/quorum-loss.md
+      - operations/backup.md
+      - operations/queues.md
+      - operations/certificates.md
+      - operations/proxies.md
+      - operations/redis.md
+      - operations/gitops.md
+      - operations/operator.md
+      - operations/uninstall.md
+  - Reference:
+      - reference/python.md
+      - reference/commands.md
+      - reference/queue-options.md
+      - reference/settings.md
+      - reference/metrics.md
+      - reference/limits.md
+      - reference/crd.md
+  - Internals:
+      - internals/replication.md
+      - internals/membership.md
+      - internals/storage.md
+      - internals/state-machine.md
+      - internals/access.md
+      - internals/rules.md
+      - internals/wire.md
+      - internals/faults.md
+      - internals/testing.md
+      - internals/mutations.md
+      - internals/how-to-add.md
+      - Decisions: adr/0000-how-we-decide.md
+  - Releases:
+      - releases/0.3.0.md
+      - releases/0.2.0.md
+      - releases/0.1.0.md
