@@ -1,6 +1,6 @@
-"""Turns leased positions into an encoded answer, with the bodies from the log.
+"""Reads the bodies of leased messages from the log and encodes them for delivery.
 
-Owns a cache of decoded entries with a limit in bytes, so that a batch is decoded once, also if many fetches read it.
+Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
 """
 
 import asyncio
@@ -21,18 +21,18 @@ from sybline.state_machine.sizes import has_own_sizes
 
 _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 80
-_SET_OVERHEAD_BYTES: Final = 40  # of headers
+_SET_OVERHEAD_BYTES: Final = 40  # Per header set.
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
-_DELIVERIES_AHEAD: Final = 1_000  # runs of messages that are checked at once for entries on disk
+_DELIVERIES_AHEAD: Final = 1_000  # How many deliveries one disk read-ahead covers.
 
 
 class EntryBodies:
-    """The bodies and headers of one log entry; messages of a batch lie one after the other."""
+    """The concatenated bodies and the headers of one log entry."""
 
     __slots__ = ("_count", "_firsts", "_offsets", "_sizes", "bodies", "cost_bytes", "headers", "published_ms")
 
     def __init__(self, command: Enqueue, published_ms: int = 0) -> None:
-        """`published_ms`: log time."""
+        """`published_ms` is in log time."""
         self.published_ms = published_ms
         headers = command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS
         self.headers = HeaderRows(headers)
@@ -40,7 +40,7 @@ class EntryBodies:
         self.cost_bytes = len(command.bodies) + _ENTRY_OVERHEAD_BYTES
         self.cost_bytes += len(headers.firsts) + len(headers.numbers)
         self.cost_bytes += sum(map(len, headers.sets)) + len(headers.sets) * _SET_OVERHEAD_BYTES
-        self._firsts: list[int] = []  # number of each run's first message
+        self._firsts: list[int] = []  # The number of each run's first message.
         self._offsets: list[int] = []
         self._sizes: list[int] = []
         number = offset = 0
@@ -61,7 +61,7 @@ class EntryBodies:
         while number < end:
             stop = self._firsts[run + 1] if run + 1 < len(self._firsts) else end
             here = min(stop, end) - number
-            # A rewritten log keeps the place of a settled message, with an empty body.
+            # After compaction, an acked message keeps its position but has an empty body.
             size = self._sizes[run]
             if size == size_bytes or (any_size and size):
                 yield number, here, self._offsets[run] + (number - self._firsts[run]) * size, size
@@ -70,7 +70,7 @@ class EntryBodies:
 
 
 class BodyReader:
-    """Reads bodies by position through the log."""
+    """Reads message bodies from the log by position."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class BodyReader:
         return self._cache_bytes
 
     async def read(self, deliveries: Sequence[Delivery], *, within_s: float) -> list[bytes]:
-        """Return the parts of an encoded MessageCollection.
+        """Return the chunks of an encoded MessageCollection.
 
         Raises:
             DeadlinePassed: the disk took longer than `within_s`.
@@ -104,12 +104,10 @@ class BodyReader:
         return parts
 
     async def read_columns(self, deliveries: Sequence[Delivery], *, within_s: float) -> AsyncIterator[Columns]:
-        """Yield deliveries with their bodies and headers. Skip messages without a body.
-
-        There are several parts if one would have more than COLUMNS_BYTES.
+        """Yield deliveries with their bodies and headers, split at COLUMNS_BYTES. Skip messages without a body.
 
         Raises:
-            DeadlinePassed: the disk took longer than `within_s`. The time that the caller takes does not count.
+            DeadlinePassed: the disk took longer than `within_s`, not counting time spent in the caller.
         """
         columns = Columns()
         async for delivery, entry in self._with_entries(deliveries, within_s):
@@ -134,14 +132,13 @@ class BodyReader:
     async def _with_entries(
         self, deliveries: Sequence[Delivery], within_s: float
     ) -> AsyncIterator[tuple[Delivery, EntryBodies]]:
-        """Yield each delivery with its log entry. Leave out messages that were settled or purged meanwhile.
+        """Yield each delivery with its log entry, skipping messages that were acked or purged in the meantime.
 
-        Other calls go on while the disk is read, and may remove entries from the cache. So each entry is looked up when
-        it is due.
+        Other calls run during a disk read and may evict cache entries, so each entry is looked up just before use.
         """
         now_s = asyncio.get_running_loop().time
-        ready: set[int] = set()  # entries that the disk has read for this call
-        last, entry = -1, None  # kept here, because an entry may be too large for the cache
+        ready: set[int] = set()  # The entries that were read ahead for this call.
+        last, entry = -1, None  # Held here, because an entry may be too large for the cache.
         for number, delivery in enumerate(deliveries):
             index = delivery.position // _PER_ENTRY
             if index != last:
@@ -154,7 +151,7 @@ class BodyReader:
                 yield delivery, entry
 
     async def _bring(self, deliveries: Sequence[Delivery], within_s: float) -> set[int]:
-        """Have the disk read entries that are not in the cache, the first of these deliveries at least; return them."""
+        """Read ahead the uncached entries of these deliveries, at least the first, and return their indexes."""
         indexes = dict.fromkeys(delivery.position // _PER_ENTRY for delivery in deliveries)
         missing = [index for index in indexes if index not in self._cache]
         try:
@@ -175,7 +172,7 @@ class BodyReader:
                 offset += size
 
     def _entry(self, index: int) -> EntryBodies | None:
-        """Return an entry; None: it is no longer stored."""
+        """Return an entry, or None if it is no longer stored."""
         entry = self._cache.get(index)
         if entry is not None:
             self._cache.move_to_end(index)

@@ -1,7 +1,4 @@
-"""One gRPC call: its caller, its metadata, and the time that is left.
-
-Owns the reading of metadata and of the client's deadline (wire contract §3, C-4). Knows no method.
-"""
+"""The state of one API call: its caller, metadata and deadline (wire contract §3, C-4)."""
 
 import base64
 import binascii
@@ -27,30 +24,30 @@ _BASIC: Final = "basic "
 _NOBODY: Final = Caller("", b"")
 
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
-# Hash, and the user name that was sent with the token; None: only the token.
+# The token's hash, and the user name if one was sent with it.
 Token: TypeAlias = tuple[bytes, str | None]
 
 
 class HttpContext:
-    """What the context of a REST request has besides the methods of gRPC's context."""
+    """The attributes that a REST request has in addition to gRPC's servicer context."""
 
     def __init__(self, password: tuple[str, str] | None) -> None:
-        self.password = password  # the user name and the password, if they were sent instead of a token
-        self.on_undelivered: list[Callable[[], None]] = []  # called if the caller has left before the response
+        self.password = password  # The user name and password, if they were sent instead of a token.
+        self.on_undelivered: list[Callable[[], None]] = []  # Called if the client disconnects before the response.
 
 
 class Call:
-    """One call under way."""
+    """A call in progress."""
 
     __slots__ = ("_clock", "_ends_s", "caller", "context", "headers", "metadata")
 
     def __init__(self, context: Context, clock: Clock, started_s: float) -> None:
         self.context = context
-        self.caller = _NOBODY  # until the session is found
-        # Kept, because gRPC builds it anew each time, which takes a tenth of a publish. Only keys in "-bin" have bytes,
-        # and none of ours does.
+        self.caller = _NOBODY  # Replaced by authentication.
+        # Cached, because gRPC rebuilds it on each access, at a tenth of the cost of a publish. Only keys ending in
+        # "-bin" have bytes values, and we use none.
         self.metadata = cast("tuple[tuple[str, str], ...]", context.invocation_metadata() or ())
-        self.headers = dict(reversed(self.metadata))  # the first value of each key counts
+        self.headers = dict(reversed(self.metadata))  # The first value of each key wins.
         self._clock = clock
         remaining_s = context.time_remaining()
         if remaining_s is None:
@@ -58,11 +55,11 @@ class Call:
         self._ends_s = started_s + min(remaining_s, limits.CALL_DEADLINE_S_MAX)
 
     def remaining_s(self) -> float:
-        """Return the seconds left; 0 or less: the caller has given up."""
+        """Return the seconds until the deadline, or a value <= 0 if it has passed."""
         return self._ends_s - self._clock.monotonic_s()
 
     def token(self) -> Token | None:
-        """Return the token of the call, from the old pair of headers or from `authorization`; None: there is none."""
+        """Return the token from the legacy header pair or from `authorization`, or None if there is none."""
         headers = self.headers
         username, token = headers.get(USERNAME_KEY), headers.get(TOKEN_KEY)
         if username is not None and token is not None:
@@ -73,7 +70,7 @@ class Call:
         return None
 
     def password(self) -> tuple[str, str] | None:
-        """Return the name and password that were sent instead of a token; None: they are missing or malformed."""
+        """Return the Basic user name and password, or None if they are missing or malformed."""
         authorization = self.headers.get(_AUTHORIZATION_KEY, "")
         if authorization[: len(_BASIC)].lower() != _BASIC:
             return None
@@ -86,9 +83,9 @@ class Call:
 
     @property
     def is_by_password(self) -> bool:
-        """Return whether there is a password and no token. With both the token counts: a proxy may add a password."""
+        """Return whether there is a password and no token. A token wins, because a proxy may add a password."""
         return self.token() is None and self.password() is not None
 
     def source(self) -> str:
-        """Return the caller's address without its port. Failed logins are counted by it."""
+        """Return the caller's address without the port, for the login throttle."""
         return self.context.peer().rpartition(":")[0]

@@ -1,6 +1,6 @@
-"""Converts between protobuf messages and the log's structures: message ids, batches, ranges, answers.
+"""Converts between protobuf messages and log structures: message ids, batches, ranges and responses.
 
-Pure. Speed matters here: one pass over a batch, and no further object for each message besides protobuf's.
+This is on the hot path: it makes one pass over a batch and allocates no per-message objects beyond protobuf's.
 """
 
 import hashlib
@@ -22,17 +22,17 @@ _TAG_BYTES: Final = 8
 _POSITION = struct.Struct(">Q")
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 _POSITION_END: Final = 1 << 63
-_FIRST_POSITION: Final = _PER_ENTRY  # log entries count from 1
+_FIRST_POSITION: Final = _PER_ENTRY  # Log indexes start at 1.
 _COUNTS = struct.Struct(">II")
 _LENGTH = struct.Struct(">H")
 _RUN = struct.Struct(">III")
-# Keys, runs, joined bodies.
+# The routing keys, runs and concatenated bodies of a publish.
 Content: TypeAlias = tuple[tuple[str, ...], tuple[EnqueueRun, ...], bytes]
 
 
 # --- message ids ---
 class MessageIds:
-    """The ids of one cluster: its tag and the position, 16 bytes."""
+    """Encodes the 16-byte message ids of one cluster: the cluster's tag followed by the position."""
 
     def __init__(self, cluster_id: str) -> None:
         self.tag = hashlib.sha256(cluster_id.encode()).digest()[:_TAG_BYTES]
@@ -43,9 +43,9 @@ class MessageIds:
 
 
 class NamedIds:
-    """The ids of one call as ranges of positions. Ids that no message can have get positions in the entry 0.
+    """The message ids of one call as position ranges. Impossible ids are mapped to positions in entry 0.
 
-    No log entry has the index 0. So the state machine answers that those messages are unknown, and the same command
+    No log entry has index 0, so the state machine reports those messages as unknown, while the same command still
     checks the queue, the permission and the other ids.
     """
 
@@ -61,7 +61,7 @@ class NamedIds:
                     positions.append(position)
                     continue
             self._foreign.append(message_id)
-        self.count = len(positions) + len(self._foreign)  # distinct (B-1)
+        self.count = len(positions) + len(self._foreign)  # Duplicates count once (B-1).
         positions.sort()
         self.ranges = self._foreign_ranges() + tuple(merge_positions(positions))
 
@@ -76,7 +76,7 @@ class NamedIds:
 
 
 def merge_positions(positions: Sequence[int]) -> Iterable[PositionRange]:
-    """Yield rising, distinct positions as ranges, none across log entries."""
+    """Merge sorted, distinct positions into ranges that do not cross log entries."""
     start = end = -1
     for position in positions:
         if position != end or not position % _PER_ENTRY:
@@ -89,7 +89,7 @@ def merge_positions(positions: Sequence[int]) -> Iterable[PositionRange]:
 
 
 def id_text(message_id: bytes) -> str:
-    """Return an id as error texts show it."""
+    """Format an id for an error message."""
     return str(uuid.UUID(bytes=message_id))
 
 
@@ -101,10 +101,10 @@ def one_message(request: mq_pb2.MessageInfo) -> Content:
 
 
 def read_batch(messages: Iterable[mq_pb2.MessageInfo], *, body_bytes_max: int = limits.BODY_BYTES_DEFAULT) -> Content:
-    """Check a batch and return the parts of its Enqueue.
+    """Validate a batch and return the content of its Enqueue.
 
     Raises:
-        CallError: the first message that is malformed, by its number.
+        CallError: a message is malformed. The error has the index of the first such message.
     """
     reader = BatchReader(body_bytes_max)
     reader.read(messages)
@@ -112,28 +112,28 @@ def read_batch(messages: Iterable[mq_pb2.MessageInfo], *, body_bytes_max: int = 
 
 
 class BatchReader:
-    """Reads a batch part by part: a large one takes too long for one turn of the loop."""
+    """Reads a batch incrementally, because a large one would block the event loop."""
 
     __slots__ = ("_bodies", "_body_bytes_max", "_messages", "_numbers", "_runs")
 
     def __init__(self, body_bytes_max: int) -> None:
         self._body_bytes_max = body_bytes_max
-        self._numbers: dict[str, int] = {}  # of the routing keys
-        self._bodies: list[bytes] = []  # of each part, joined
+        self._numbers: dict[str, int] = {}  # The index of each routing key.
+        self._bodies: list[bytes] = []  # The concatenated bodies of each `read` call.
         self._messages = 0
         self._runs: list[EnqueueRun] = []
 
     def read(self, messages: Iterable[mq_pb2.MessageInfo]) -> None:
-        """Check the next messages.
+        """Validate and add the next messages.
 
         Raises:
-            CallError: the first message that is malformed, by its number in the batch.
+            CallError: a message is malformed. The error has its index in the batch.
         """
         numbers, runs = self._numbers, self._runs
         bodies: list[bytes] = []
         body_bytes_max = self._body_bytes_max
         last_key = last_size = count = 0
-        if runs:  # the last one may go on
+        if runs:  # The last run may continue.
             last = runs.pop()
             last_key, last_size, count = last.key_number, last.size_bytes, last.count
         for message in messages:
@@ -169,7 +169,7 @@ def _check_numbered(message: mq_pb2.MessageInfo, number: int, body_bytes_max: in
 
 
 def content_digest(content: Content) -> bytes:
-    """Return a digest of routing keys, sizes and bodies. It tells apart two publishes with the same key (P-8)."""
+    """Return a digest of the content, to detect an idempotency key that is reused for other messages (P-8)."""
     keys, runs, bodies = content
     digest = hashlib.sha256(_COUNTS.pack(len(keys), len(runs)))
     for key in keys:
@@ -181,7 +181,7 @@ def content_digest(content: Content) -> bytes:
     return digest.digest()
 
 
-# --- answers ---
+# --- responses ---
 def encode_message_heads(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
     """Return the bytes before and after the position, for messages of one size in a MessageCollection."""
     middle = b"\x12" + encode_varint(size_bytes) if size_bytes else b""
@@ -191,10 +191,10 @@ def encode_message_heads(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
 
 # --- sessions ---
 def read_session_id(text: str, *, field: str) -> bytes:
-    """Return the consumer id that stands for a session in listings.
+    """Parse a session id from a listing into a consumer id.
 
     Raises:
-        CallError: the text is no such id.
+        CallError: the text is not a session id.
     """
     with suppress(ValueError):
         consumer = bytes.fromhex(text)

@@ -1,4 +1,4 @@
-"""Checks passwords for the methods: with a throttle, in threads, and in the same time for an unknown user (U-5)."""
+"""Verifies passwords: throttled, off the event loop, and in the same time for an unknown user (U-5)."""
 
 import asyncio
 import hmac
@@ -23,7 +23,7 @@ log = structlog.get_logger(__name__)
 
 
 class Credentials:
-    """Checks passwords against this member's state, which may be old unless the caller caught up first."""
+    """Verifies passwords against the local state, which may be stale unless the caller has caught up first."""
 
     def __init__(self, parts: ApiParts) -> None:
         self._machine: Callable[[], StateMachine] = parts.machine
@@ -36,11 +36,11 @@ class Credentials:
         self._renewal: asyncio.Task[None] | None = None
 
     def of(self, username: str) -> Credential | None:
-        """Return a user's credential; None: unknown user."""
+        """Return a user's credential, or None for an unknown user."""
         return self._machine().credential(username)
 
     def pepper_ids(self) -> list[str]:
-        """Return which peppers this member has, as a password hash names them."""
+        """Return the ids of this member's peppers, as they appear in a password hash."""
         return sorted(map(write_pepper_id, self._hasher.pepper_checks))
 
     def can_compare(self, password: PasswordHash) -> bool:
@@ -48,23 +48,23 @@ class Credentials:
         return self._hasher.knows_pepper_of(password)
 
     def has_created(self, caller: Caller, username: str) -> bool:
-        """Return whether the caller's session created this user lately (G-4)."""
+        """Return whether the caller's session recently created this user (G-4)."""
         return self._machine().has_created(caller, username)
 
     def check_bootstrapped(self) -> None:
-        """Return if the first administrator exists.
+        """Check that the first administrator exists.
 
         Raises:
-            CallError: UNAVAILABLE: it does not, so no password can be judged yet.
+            CallError: UNAVAILABLE if it does not, because no password can be verified yet.
         """
         if not self._machine().is_bootstrapped:
             raise no_users_yet()
 
     def check_throttle(self, call: Call, username: str) -> None:
-        """Return if another password may be tried for this user from this address.
+        """Check that the login throttle allows another attempt for this user and address.
 
         Raises:
-            CallError: RESOURCE_EXHAUSTED: too many failed. The error has the time to wait.
+            CallError: RESOURCE_EXHAUSTED after too many failures, with the retry delay.
         """
         wait_s = ceil(self._throttle.retry_after_s(username, call.source()))
         if wait_s > 0:
@@ -77,14 +77,14 @@ class Credentials:
             )
 
     async def judge(self, call: Call, username: str, password: str, stored: Credential | None) -> bool:
-        """Return whether this is the password. Without a credential, False takes as long.
+        """Return whether the password is correct. Without a credential, return False after the same time.
 
-        A password that was wrong lately is not hashed again while the credential is the same, because programs often go
-        on with an old password.
+        A password that recently failed against the same credential is not hashed again, because clients often keep
+        retrying an old password.
 
         Raises:
-            CallError: as `check_throttle`, which is asked again after the hash. Otherwise many guesses at once would
-                get more answers than the same guesses one by one.
+            CallError: as `check_throttle`, which runs again after the hash. Otherwise concurrent guesses would get more
+                results than sequential ones.
         """
         self.check_throttle(call, username)
         if self._throttle.knows(username, call.source(), _guess(password, stored)):
@@ -96,9 +96,9 @@ class Credentials:
         return is_right
 
     async def find_right(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
-        """Return the right password, which may differ from `password` in white space around it; None: it is wrong.
+        """Like `verify`, but tolerate surrounding whitespace, which is easy to miss in a Secret.
 
-        Like `judge`, but white space does not matter, because people do not see it in a Secret.
+        Returns the spelling that matched, or None if the password is wrong.
         """
         for meant in self.meant_by(password):
             if await self.judge(call, username, meant, stored):
@@ -106,24 +106,24 @@ class Credentials:
         return None
 
     def failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
-        """Like `failed`, for `find_right`."""
+        """Like `record_failure`, for all spellings that `find_right` tried."""
         return self.failed(call, username, stored, *self.meant_by(password))
 
     def count_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
-        """Count a wrong password in the throttle. `failed_login` does not count the same one there again."""
+        """Count a wrong password in the throttle. A later `failed_login` does not count it twice."""
         self._throttle.failed(username, call.source(), *(_guess(each, stored) for each in self.meant_by(password)))
 
     def meant_by(self, password: str) -> tuple[str, ...]:
-        """Return the spellings to try: as sent, without white space around it, and as release 0.1.0 may have hashed it.
+        """Return the spellings to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
 
-        The last spelling exists only for the password in the settings. So a wrong guess costs no further hash.
+        The last one exists only for the password in the settings, so a wrong guess costs no extra hash.
         """
         trimmed = trim(password)
         earlier = (each for each in self._earlier_admin_passwords if trim(each) == trimmed)
         return tuple(dict.fromkeys(each for each in (password, trimmed, *earlier) if each)) or (password,)
 
     async def check_first_admin(self, call: Call, username: str, password: str) -> None:
-        """Return if name and password are those of the first administrator in the settings.
+        """Check a name and password against the first administrator's in the settings.
 
         Raises:
             CallError: UNAUTHENTICATED, or RESOURCE_EXHAUSTED as `check_throttle`.
@@ -131,7 +131,7 @@ class Credentials:
         self.check_throttle(call, username)
         given = f"{username}:{trim(password)}".encode()
         known = await asyncio.to_thread(self._first_admin)
-        self.check_throttle(call, username)  # others may have failed meanwhile
+        self.check_throttle(call, username)  # Other attempts may have failed in the meantime.
         if known is None or not hmac.compare_digest(given, ":".join(known).encode()):
             raise self.failed(call, username, None, password)
 
@@ -143,36 +143,36 @@ class Credentials:
         )
 
     def renew_later(self, credential: Credential, password: str) -> None:
-        """Replace the hash of a right password in the background, if today's hashes are harder to break.
+        """Rehash a verified password in the background if its hash is weaker than the current parameters.
 
-        Only one hash at a time is replaced, so that logins keep a hashing thread. The others follow at later logins.
+        Only one rehash runs at a time, so that a hashing thread stays free for logins. Others follow at later logins.
         """
         is_wanted = self._hasher.is_outdated(credential.password)
-        is_known = self._machine().version >= RenewPasswordHash.since  # all members know the command
+        is_known = self._machine().version >= RenewPasswordHash.since  # All members support the command.
         if is_wanted and is_known and (self._renewal is None or self._renewal.done()):
             self._renewal = asyncio.create_task(self._renew(credential, password), name="renew a password hash")
 
     async def _renew(self, credential: Credential, password: str) -> None:
         try:
-            stored = credential.password  # the new hash keeps its pepper
+            stored = credential.password  # The new hash keeps this one's pepper.
             renewed = await self._hasher.hash(password, deadline_s=limits.CALL_DEADLINE_S_DEFAULT, beside=stored)
             command = RenewPasswordHash(credential.username, credential.epoch, renewed)
             await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
-        except SyblineError as error:  # such as no leader: the old hash stays good
+        except SyblineError as error:  # For example, there is no leader. The old hash remains valid.
             log.info("password_hash_not_renewed", username=credential.username, reason=str(error))
 
     def failed(self, call: Call, username: str, stored: Credential | None, *passwords: str) -> CallError:
-        """Take note of the wrong passwords that a call tried, and return its answer."""
+        """Record the wrong passwords that a call tried, and return the error for it."""
         guesses = (_guess(password, stored) for password in passwords)
         self._throttle.failed(username, call.source(), *guesses)
         self._metrics.login_failed()
         return invalid_login()
 
     def succeeded(self, call: Call, username: str) -> None:
-        """Forget the failed logins, because the right password came."""
+        """Reset the throttle after a correct password."""
         self._throttle.succeeded(username, call.source())
 
 
 def _guess(password: str, stored: Credential | None) -> str:
-    """Return a key for a tried password. After a change of the user's password, the same text is a new guess."""
+    """Return the throttle's key for a guess. After a password change, the same text counts as a new guess."""
     return f"{0 if stored is None else stored.epoch}:{password}"

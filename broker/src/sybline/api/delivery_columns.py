@@ -1,4 +1,4 @@
-"""Delivered messages as columns of a ConsumeResponse: one row for messages of the same size, headers and history."""
+"""Encodes deliveries as ConsumeResponse columns. A row holds messages with the same size, headers and history."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -8,12 +8,12 @@ from sybline.state_machine.queues.moves import Facts
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import streams_pb2 as pb
 
-# Of bodies and headers that travel together, unless one row has more: a lease bounds the bodies of a row.
+# The limit for the bodies and headers of one response. A single row may exceed it; its lease bounds its size.
 COLUMNS_BYTES: Final = 1 * limits.MIB
 
 
 class Columns:
-    """Rows that travel together."""
+    """The rows of one response."""
 
     __slots__ = (
         "bodies",
@@ -31,15 +31,15 @@ class Columns:
         self.positions: list[int] = []
         self.counts: list[int] = []
         self.sizes: list[int] = []
-        self.deliveries: list[Delivery] = []  # of which the messages of each row are a part
-        self.published_ms: list[int] = []  # log time
-        self.headers: dict[bytes, int] = {}  # each set once, with its place
+        self.deliveries: list[Delivery] = []  # The delivery that each row belongs to.
+        self.published_ms: list[int] = []  # In log time.
+        self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
         self.header_numbers: list[int] = []
         self.bodies: list[memoryview] = []
-        self.bytes = 0  # of bodies and headers
+        self.bytes = 0  # The size of all bodies and headers.
 
     def has_room_for(self, body_bytes: int, headers: bytes) -> bool:
-        """Return whether a message with so many bytes and these headers fits into these columns, too."""
+        """Return whether a row with this body size and these headers still fits."""
         more = body_bytes if headers in self.headers else body_bytes + len(headers)
         return not self.positions or self.bytes + more <= COLUMNS_BYTES
 
@@ -61,10 +61,9 @@ class Columns:
         self.bodies.append(bodies)
 
     def fill(self, response: pb.ConsumeResponse, facts: Mapping[int, Facts], wall_minus_log_ms: int) -> None:
-        """Put the rows into a response, all but the bodies.
+        """Write all columns except the bodies into a response.
 
-        `facts`: why messages are dead letters, by the position of their delivery. `wall_minus_log_ms` turns log time
-        into the time of clocks.
+        `facts` has the dead-letter metadata by delivery position. `wall_minus_log_ms` converts log time to wall time.
         """
         response.ids.extend(self.positions)
         response.counts.extend(self.counts)
@@ -92,7 +91,7 @@ class Columns:
 
 
 def show_dead_letter(facts: Facts | None, wall_minus_log_ms: int) -> pb.DeadLetter:
-    """Return why a message is a dead letter; empty if it is none."""
+    """Convert dead-letter metadata to protobuf. The result is empty for a message that is not a dead letter."""
     if facts is None:
         return pb.DeadLetter()
     return pb.DeadLetter(

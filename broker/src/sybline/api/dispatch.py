@@ -1,7 +1,7 @@
-"""The edge of the client API: turns one gRPC call into one call of a method, and every error into a status.
+"""Dispatches each gRPC call to its method, records its metrics, and converts every error to a status.
 
-Owns the order of the checks (session, then shape, then the method) and the counting of calls. A bug is answered with
-INTERNAL and does not break the connection (C-9). No interceptors: this is on the way of every message.
+A call is authenticated first, then parsed, then served. A bug results in INTERNAL and does not break the connection
+(C-9). gRPC interceptors are avoided, because this is on the path of every message.
 """
 
 import asyncio
@@ -28,45 +28,45 @@ from sybline.errors import SyblineError
 log = structlog.get_logger(__name__)
 
 RequestT = TypeVar("RequestT")
-OK_STATUS: Final = b"\x08\x01"  # any answer with `status: true` as its field 1
+OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
-_LOOK_S: Final = 0.01  # busy clients call again sooner than this …
-_QUIET_LOOKS: Final = 5  # … unless this process stood still, as on a busy machine: so it looks several times
+_LOOK_S: Final = 0.01  # Busy clients call again within this interval.
+_QUIET_LOOKS: Final = 5  # Several intervals must be quiet, in case this process was descheduled.
 _BUG: Final = refuse("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
 @dataclass(frozen=True, slots=True)
 class Method(Generic[RequestT]):
-    """One method: encoded request in, encoded answer out."""
+    """A unary method, which takes an encoded request and returns an encoded response."""
 
     name: str
     parse: Callable[[bytes], RequestT]
     serve: Callable[[Call, RequestT], Awaitable[bytes]]
     needs_session: bool = True
-    takes_password: bool = False  # instead of a session, because a login needs a leader
+    takes_password: bool = False  # It accepts a password instead of a session, because a login needs a leader.
 
 
 class Edge:
-    """Wraps methods for gRPC."""
+    """Wraps methods as gRPC handlers."""
 
     def __init__(self, parts: ApiParts, gate: Gate) -> None:
         self._clock = parts.clock
         self._metrics = parts.metrics
         self._gate = gate
         self._request_bytes_max = parts.request_bytes_max
-        self.awaited = AwaitedRequests(parts.read_bytes_max)  # for all services of this port
-        # Counted by method, because any client can leave answers of health checks unread. That must not block logins.
+        self.awaited = AwaitedRequests(parts.read_bytes_max)  # Shared by all services of this port.
+        # Counted per method, so that a client that leaves health check responses unread cannot block logins.
         self._strangers = defaultdict[str, Strangers](lambda: Strangers(self.awaited))
         self._may_answer = asyncio.Event()
         self._may_answer.set()
         self._begun = 0
-        self._methods: dict[str, Method[Any]] = {}  # by path
+        self._methods: dict[str, Method[Any]] = {}  # Keyed by path.
 
     def handler(self, path: str, method: Method[Any]) -> "grpc.RpcMethodHandler[bytes, bytes]":
-        """Return the gRPC handler of a method. `path` has the service, because two services may share a method's name.
+        """Return the gRPC handler of a method. `path` includes the service, because method names are not unique.
 
-        For gRPC the request is a stream, from which this reads one message after the session is known. gRPC would read
-        a single request before that. Requests and answers are bytes, so that this class answers malformed requests.
+        The method is registered as client-streaming, so that its request is read only after authentication; gRPC would
+        read a unary request first. Requests and responses stay bytes, so that this class reports malformed requests.
         """
         self._methods[path] = method
 
@@ -74,13 +74,13 @@ class Edge:
             answer = await self.answer(path, context)
             if isinstance(answer, CallError):
                 await end_with(context, answer)
-                return b""  # not sent
+                return b""  # This is never sent.
             return answer
 
         return grpc.stream_unary_rpc_method_handler(behave)
 
     async def answer(self, path: str, context: Context) -> bytes | CallError:
-        """Carry out the call of a method and return its answer or error. REST comes in here, too."""
+        """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
         answer = await self._guarded(path, context, partial(self._serve, path, self._methods[path]))
         if not self._may_answer.is_set():
@@ -90,7 +90,7 @@ class Edge:
     def stream_handler(
         self, path: str, serve: Callable[[Call], Awaitable[None]]
     ) -> "grpc.RpcMethodHandler[bytes, bytes]":
-        """Return the gRPC handler of a method that streams in both directions. `serve` returns when the stream ends."""
+        """Return the gRPC handler of a bidirectional streaming method. `serve` returns when the stream ends."""
 
         async def behave(_: AsyncIterator[bytes], context: Context) -> None:
             error = await self._guarded(path, context, partial(self._serve_stream, serve))
@@ -104,12 +104,12 @@ class Edge:
         call.caller = await self._gate.find_caller(call)
         try:
             await serve(call)
-        except grpc.aio.InternalError as error:  # gRPC could not send: it tells this before it cancels the call
+        except grpc.aio.InternalError as error:  # A failed write is reported before gRPC cancels the call.
             raise asyncio.CancelledError from error
         return b""
 
     async def hold_answers(self) -> None:
-        """Delay all answers until no new calls come, because all clients wait; for HOLD_ANSWERS_S_MAX at most."""
+        """Hold back all responses, and wait up to HOLD_ANSWERS_S_MAX until no new calls arrive."""
         self._may_answer.clear()
         ends_s = self._clock.monotonic_s() + limits.HOLD_ANSWERS_S_MAX
         quiet = 0
@@ -119,13 +119,13 @@ class Edge:
             quiet = quiet + 1 if begun == self._begun else 0
 
     def release_answers(self) -> None:
-        """Send the delayed answers."""
+        """Send the responses that were held back."""
         self._may_answer.set()
 
     async def _guarded(
         self, path: str, context: Context, serve: Callable[[Call], Awaitable[bytes]]
     ) -> bytes | CallError:
-        """Serve a call, count it, and return its answer or the error for the client."""
+        """Serve a call, record its metrics, and return its response or error."""
         metrics, code = self._metrics, "OK"
         started_s = self._clock.monotonic_s()
         metrics.grpc_started(path)
@@ -140,9 +140,9 @@ class Edge:
             code = described.code
             return described
         except asyncio.CancelledError:
-            code = "CANCELLED"  # the client left; its command may still be applied (C-4)
+            code = "CANCELLED"  # The client has gone, but its command may still be applied (C-4).
             raise
-        except Exception:  # the edge: a bug is an answer (C-9)
+        except Exception:  # This is the error boundary: a bug becomes INTERNAL (C-9).
             code = _BUG.code
             metrics.grpc_panicked()
             log.exception("call_failed", method=path)
@@ -167,12 +167,12 @@ class Edge:
 
 
 class Service(grpc.GenericRpcHandler):
-    """One gRPC service: finds the handler of a method by its full path. gRPC answers other paths with UNIMPLEMENTED."""
+    """A gRPC service that finds handlers by their full path. gRPC responds to unknown paths with UNIMPLEMENTED."""
 
     def __init__(self, name: str, edge: Edge, methods: Iterable[Method[Any]]) -> None:
         paths = ((f"/{name}/{method.name}", method) for method in methods)
         self._handlers = {path: edge.handler(path, method) for path, method in paths}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
-        """Return the handler of a call; None: it calls another service."""
+        """Return the handler of a call, or None if it is for another service."""
         return self._handlers.get(handler_call_details.method)

@@ -1,7 +1,7 @@
-"""The one function that builds each error for clients, and the two texts that old clients act on (wire contract §4.2).
+"""Defines `CallError` and builds the text of every error that a client sees (wire contract §4.2).
 
-Owns the rule that no other error contains those two texts, not even if a queue has such a name or a peer sends it.
-Texts of callers are included only through `quote`. Pure: no gRPC here.
+Legacy clients act on a few reserved texts. No other error may contain one, even as part of a queue name or of a peer's
+message, so client-supplied strings enter a text only through `quote`. This module does not depend on gRPC.
 """
 
 import unicodedata
@@ -20,29 +20,29 @@ RESERVED_TEXTS: Final = (
     "transport: Error while dialing dial tcp",
 )
 WITHHELD: Final = "<name withheld>"
-BYTES_MAX: Final = "bytes_max"  # among the facts of an error: the request or its message is larger than this
+BYTES_MAX: Final = "bytes_max"  # The metadata key for the size limit that a request or message exceeded.
 _WITHHELD_TEXT: Final = "the request was refused"
 _CUT: Final = "…"
-_NOT_ONE_LINE: Final = ("Cc", "Cf", "Cs", "Zl", "Zp")  # control, format, surrogates, line ends
+_NOT_ONE_LINE: Final = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Control, format, surrogate and line break characters.
 
 
 class Word(str):
-    """A word of Sybline, or one of harmless characters. It is included in a text without quotes."""
+    """A trusted string, which is inserted into an error text without quoting."""
 
     __slots__ = ()
 
 
 class CallError(Exception):
-    """A call that fails with a known status. Built by `refuse`, so that its text keeps the rules."""
+    """An error for the client, with a gRPC status. Build it with `refuse`, which sanitizes the text."""
 
     def __init__(self, code: str, text: str, reason: str) -> None:
         super().__init__(f"{code}: {text}")
-        self.code = code  # name of the gRPC code
+        self.code = code  # The name of the gRPC status code.
         self.text = text
-        self.reason = reason  # of google.rpc.ErrorInfo
-        self.retry_after_s: float | None = None  # of google.rpc.RetryInfo; None: no retry helps
-        self.field = ""  # of google.rpc.BadRequest
-        self.facts: Mapping[str, str] = {}  # metadata of ErrorInfo
+        self.reason = reason  # For google.rpc.ErrorInfo.
+        self.retry_after_s: float | None = None  # For google.rpc.RetryInfo; None if the error is not retryable.
+        self.field = ""  # For google.rpc.BadRequest.
+        self.facts: Mapping[str, str] = {}  # The metadata of ErrorInfo.
 
 
 def refuse(
@@ -54,7 +54,7 @@ def refuse(
     field: str = "",
     facts: Mapping[str, str | int] | None = None,
 ) -> CallError:
-    """Return the error of a status, its text built by `build_text`; `facts` are for programs."""
+    """Build a CallError. `build_text` formats its text, and `facts` becomes the metadata of ErrorInfo."""
     error = CallError(code, build_text(template, *values), reason)
     error.retry_after_s = retry_after_s
     error.field = field
@@ -63,19 +63,19 @@ def refuse(
 
 
 def forget_origin(error: ErrorT) -> ErrorT:
-    """Return an error without the frames in which it was raised. They have the request, which can be large.
+    """Strip the traceback and cause from an error, because their frames keep the possibly large request alive.
 
-    Frames refer to tasks, and a task to the error that ended it. So all of them would stay in memory until the
-    collector finds them, which may take hours in a member.
+    Frames refer to tasks, and a task refers to the error that ended it. That cycle would stay in memory until the
+    garbage collector finds it, which can take hours in a member.
     """
     error.__traceback__ = error.__cause__ = error.__context__ = None
     return error
 
 
 def no_session(cluster_id: str = "") -> CallError:
-    """Return the error of a missing, unknown, expired or revoked token. Old clients then log in again.
+    """Return the error for a missing, unknown, expired or revoked token. Legacy clients then log in again.
 
-    Like the realm of HTTP, `cluster_id` lets a login form show which cluster asks for the password.
+    Like an HTTP realm, `cluster_id` lets a login form show which cluster is asking for the password.
     """
     error = CallError("UNAUTHENTICATED", NO_SESSION_TEXT, "UNAUTHENTICATED")
     error.facts = {"cluster_id": cluster_id} if cluster_id else {}
@@ -83,16 +83,16 @@ def no_session(cluster_id: str = "") -> CallError:
 
 
 def no_leader() -> CallError:
-    """Return the error of a member that reaches no leader (C-2). Old clients then search for the leader."""
+    """Return the error of a member that cannot reach a leader (C-2). Legacy clients then search for the leader."""
     error = CallError("UNAVAILABLE", NO_LEADER_TEXT, "NO_LEADER")
     error.retry_after_s = 1.0
     return error
 
 
 def build_text(template: str, *values: str | int) -> str:
-    """Return an error text: one line of valid UTF-8, at most ERROR_TEXT_BYTES_MAX, nothing reserved.
+    """Format an error text as one line of valid UTF-8, within ERROR_TEXT_BYTES_MAX and without reserved texts.
 
-    `{}` in the template are replaced in order: numbers and `Word`s as they are, other strings quoted.
+    Each `{}` is replaced in order. Numbers and `Word`s are inserted as they are, and other strings are quoted.
     """
     parts = [v if isinstance(v, int | Word) else quote(v) for v in values]
     text = template.format(*parts)
@@ -102,12 +102,12 @@ def build_text(template: str, *values: str | int) -> str:
 
 
 def quote(name: str) -> str:
-    """Return a caller's name for a text: in single quotes, cut, escaped, and withheld if it has a reserved text."""
+    """Escape a client-supplied name and put it in single quotes."""
     return f"'{escape(name)}'"
 
 
 def escape(name: str) -> str:
-    """Return a caller's text on one line, cut to QUOTED_NAME_CHARACTERS_MAX, or WITHHELD."""
+    """Escape and truncate a client-supplied text, or return WITHHELD if it contains a reserved text."""
     if has_reserved(name):
         return WITHHELD
     longest = limits.QUOTED_NAME_CHARACTERS_MAX
@@ -118,7 +118,7 @@ def escape(name: str) -> str:
 
 
 def has_reserved(text: str) -> bool:
-    """Return whether a text contains one that old clients act on, in upper or lower case."""
+    """Return whether a text contains one that legacy clients act on, ignoring case."""
     folded = " ".join(text.casefold().split())
     return any(reserved.casefold() in folded for reserved in RESERVED_TEXTS)
 

@@ -1,7 +1,7 @@
-"""The steps of every call on its way to the log: session, permission, proposal.
+"""Authenticates and authorizes calls, and proposes their commands to the log.
 
-The state of this member may be a moment old. So before it refuses a caller, it catches up with the leader (S-1, G-6).
-The state machine decides every permission again when it applies the command (A-3).
+The local state may be slightly stale, so a member catches up with the leader before it denies a caller (S-1, G-6). The
+state machine checks every permission again when it applies the command (A-3).
 """
 
 from collections.abc import Sequence
@@ -18,10 +18,10 @@ from sybline.state_machine.replies import AnyReply, Refused
 
 
 def require_token(call: Call) -> bytes:
-    """Return the hash of the token of an authenticated call.
+    """Return the token hash of an authenticated call.
 
     Raises:
-        CallError: the call has a password instead.
+        CallError: the call was authenticated with a password.
     """
     token = call.token()
     if token is None:
@@ -30,7 +30,7 @@ def require_token(call: Call) -> bytes:
 
 
 class Gate:
-    """Finds the session of a call, checks its permission and proposes its command. All methods share one."""
+    """Authenticates a call, checks its permission and proposes its command. All methods share one instance."""
 
     def __init__(self, parts: ApiParts) -> None:
         self._log = parts.log
@@ -41,13 +41,13 @@ class Gate:
         self._has_audit_log = parts.has_audit_log
 
     async def find_caller(self, call: Call) -> Caller:
-        """Return the caller that the token of a call belongs to, or by REST its password.
+        """Authenticate a call by its token or, over REST, by its password, and return the caller.
 
-        An unknown token costs a barrier. Calls at the same time share one, so many of them cost the leader little.
+        An unknown token costs a read barrier. Concurrent calls share one, so a flood of them costs the leader little.
 
         Raises:
-            CallError: UNAUTHENTICATED: there is no token, or it is not valid. UNAVAILABLE: the store of sessions
-                gives no answer (S-3).
+            CallError: UNAUTHENTICATED if the token is missing or invalid, or UNAVAILABLE if the session store does not
+                respond (S-3).
         """
         token = call.token()
         if token is None:
@@ -69,7 +69,7 @@ class Gate:
         return caller
 
     async def token_until_ms(self, call: Call) -> int:
-        """Return the log time at which the token of a call ends; 0: the call has a password instead."""
+        """Return the log time at which the call's token expires, or 0 if the call has a password instead."""
         token = call.token()
         if token is None:
             return 0
@@ -79,10 +79,10 @@ class Gate:
         return until_ms
 
     async def admit(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
-        """Return if the caller has the permission.
+        """Check that the caller has a permission, catching up with the leader before a denial.
 
         Raises:
-            CallError: PERMISSION_DENIED, or UNAUTHENTICATED: the session has just ended.
+            CallError: PERMISSION_DENIED, or UNAUTHENTICATED if the session has just ended.
         """
         if self._machine().authorise(call.caller, action, entities) is not None:
             await self.catch_up(call)
@@ -95,7 +95,7 @@ class Gate:
             raise refusal(refused)
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
-        """Wait until this member has applied everything acknowledged so far. Return the leader's answer to `note`.
+        """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.
 
         Raises:
             NoLeader: no leader confirmed in time (C-2).
@@ -103,7 +103,7 @@ class Gate:
         return await self._log.barrier(deadline_s=call.remaining_s(), note=note)
 
     async def propose(self, call: Call, command: AnyCommand) -> AnyReply:
-        """Replicate a command and return the reply of the state machine, which may be a refusal.
+        """Replicate a command and return the state machine's reply, which may be a rejection.
 
         Raises:
             NotApplied: the command never entered the log.
@@ -115,10 +115,10 @@ class Gate:
         return reply
 
     async def carry_out(self, call: Call, command: AnyCommand) -> AnyReply:
-        """Like `propose`, but raise a refusal as the error of the call.
+        """Like `propose`, but raise a rejection as an error.
 
         Raises:
-            CallError: the command was refused and changed nothing (G-5).
+            CallError: the command was rejected and changed nothing (G-5).
         """
         reply = await self.propose(call, command)
         if isinstance(reply, Refused):

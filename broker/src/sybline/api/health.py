@@ -1,6 +1,6 @@
-"""grpc.health.v1.Health: whether this member serves.
+"""Implements grpc.health.v1.Health.
 
-Not the library's servicer: its Watch streams never end, and a drain would wait for them.
+The library's servicer is not used, because its Watch streams never end and would block a drain.
 """
 
 import asyncio
@@ -18,22 +18,22 @@ _UNKNOWN: Final = _Answer(status=_Answer.SERVICE_UNKNOWN)
 
 
 class HealthService(health_pb2_grpc.HealthServicer):
-    """One status for the whole member, under the name of each service and under the empty name."""
+    """Reports one status for the whole member, under each service name and under the empty name."""
 
     def __init__(self, *services: str) -> None:
         self._names = frozenset(("", *services))
         self._is_serving = False
         self._is_ended = False
-        self._changed = asyncio.Event()  # a new one for each change
+        self._changed = asyncio.Event()  # Replaced after each change.
 
     def set_serving(self, serving: bool) -> None:
-        """Change the status and tell all watchers."""
+        """Change the status and notify all watchers."""
         self._is_serving = serving and not self._is_ended
         self._changed.set()
         self._changed = asyncio.Event()
 
     def end(self) -> None:
-        """Not serving, for good: watchers learn it and their streams end."""
+        """Switch to NOT_SERVING permanently, notify the watchers and close their streams."""
         self._is_ended = True
         self.set_serving(False)
 

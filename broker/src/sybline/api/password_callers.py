@@ -1,11 +1,11 @@
 """Authenticates REST requests that carry a password instead of a token, as `curl -u` sends it.
 
 No session is opened. All such requests of a user are one consumer, whose id every member derives from the replicated
-state, so a message can be fetched through one member and acked through another. To the state machine it is a session
-that is kept outside the log.
+state, so a message can be fetched through one member and acked through another. The state machine treats it as a
+session that is stored outside the log.
 
-A password that was right is remembered as a keyed digest while the user's credential stays the same, so that only the
-first request pays for a password hash.
+A verified password is cached as a keyed digest until the user's credential changes, so only the first request pays for
+a password hash.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
 
 
 class PasswordCallers:
-    """Finds the caller that a user name and a password stand for."""
+    """Resolves a user name and password to a caller."""
 
     def __init__(self, parts: ApiParts) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._credentials = Credentials(parts)
         self._key = secrets.token_bytes(32)
-        self._verified: OrderedDict[str, tuple[int, bytes]] = OrderedDict()  # epoch and digest, by user
+        self._verified: OrderedDict[str, tuple[int, bytes]] = OrderedDict()  # The epoch and digest of each user.
         # Requests with the same password wait for the first one's hash. Only they keep a lock alive.
         self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
 
@@ -54,7 +54,7 @@ class PasswordCallers:
             check_credentials(mq_pb2.Credentials(username=username, password=password))
         except CallError as error:
             raise _wrong_password() from error
-        # Also for a remembered password: otherwise a throttled guesser would still learn when a guess is right.
+        # Check this before the cache. Otherwise a throttled client would still learn when a guess is correct.
         self._credentials.check_throttle(call, username)
         credential = self._recall(call, username, password)
         if credential is None:
@@ -77,12 +77,12 @@ class PasswordCallers:
             return None
         if any(hmac.compare_digest(digest, self._digest(each)) for each in self._credentials.meant_by(password)):
             return credential
-        # Counted before any wait, or a burst of guesses would all be compared before the throttle knows of one.
+        # Count it before any await, or a burst of guesses would all be compared before the throttle saw one.
         self._credentials.count_guess(call, username, credential, password)
         return None
 
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
-        await self._log.barrier(deadline_s=call.remaining_s())  # the password may have changed a moment ago
+        await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
         self._credentials.check_bootstrapped()
         credential = self._credentials.of(username)
         right = await self._credentials.find_right(call, username, password, credential)
@@ -90,7 +90,7 @@ class PasswordCallers:
             self._credentials.failed_login(call, username, credential, password)
             raise _wrong_password()
         current = self._credentials.of(username)
-        if current is None or current.epoch != credential.epoch:  # it was changed during the hash
+        if current is None or current.epoch != credential.epoch:  # The password changed during the hash.
             raise _wrong_password()
         self._credentials.succeeded(call, username)
         self._credentials.renew_later(credential, right)

@@ -1,9 +1,12 @@
-"""Leases messages in the piece of the log with which they are published.
+"""Piggybacks leases and acks on other commands, so that they share a commit.
 
-A consumer that hears of a message when it is applied needs another commit for its lease. So when commands are about to
-enter the log together, the consumers that may take what is published among them add their Checkouts. The order in the
-log makes this right: a Checkout leases what is ready when it is applied. If it finds nothing, because the publish was
-refused or another consumer was faster, its consumer waits as before.
+Leases: a consumer that learns of a message only when it is applied needs a second commit for its lease. So when a batch
+of commands is about to enter the log, consumers that can take its messages append their Checkouts. Log order makes this
+safe: a Checkout leases whatever is ready when it is applied. If it finds nothing, because the publish was rejected or
+another consumer was faster, its consumer keeps waiting.
+
+Acks: an application waits for an ack to commit only when it shuts down, and an ack in a batch of its own costs every
+member as much as a publish. So an ack lingers briefly for another caller's command.
 """
 
 import asyncio
@@ -17,24 +20,25 @@ from sybline.state_machine.commands import AnyCommand, Enqueue
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
 
-# Asks for so many messages, or for fewer, with a Checkout. Returns for how many; 0: the consumer can take none now.
+# Adds a Checkout for at most the given number of messages. Returns the number that it asked for, or 0 if the consumer
+# cannot take any now.
 Take = Callable[[int, Add], int]
 
 
 class EarlyLeases:
-    """The consumers of this member that can take messages, by queue; a `Companion` of the log."""
+    """Tracks the local consumers that can take messages, by queue. It is a `Companion` of the log."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
-        self._takers: dict[str, dict[Take, None]] = {}  # in order: those that took messages last are at the end
-        self._coming: dict[str, int] = defaultdict(int)  # messages since the last piece, of queues that have takers
+        self._takers: dict[str, dict[Take, None]] = {}  # In round-robin order: the most recently served are last.
+        self._coming: dict[str, int] = defaultdict(int)  # Messages since the last batch, for queues with consumers.
 
     def offer(self, queue: str, take: Take) -> None:
         """Call `take` when messages are published to the queue, until it returns 0 or is withdrawn."""
         self._takers.setdefault(queue, {})[take] = None
 
     def withdraw(self, queue: str, take: Take) -> None:
-        """Do not call `take` any more."""
+        """Stop calling `take`."""
         takers = self._takers.get(queue)
         if takers is not None:
             takers.pop(take, None)
@@ -42,10 +46,10 @@ class EarlyLeases:
                 del self._takers[queue]
 
     def proposed(self, command: AnyCommand) -> None:
-        """Count the messages of a publish, if a consumer here can take them."""
+        """Count the messages of a publish, if a local consumer can take them."""
         if not self._takers or not isinstance(command, Enqueue):
             return
-        messages: dict[int, int] = defaultdict(int)  # not a list: the numbers in a peer's command are not checked yet
+        messages: dict[int, int] = defaultdict(int)  # Not a list, because a peer's key numbers are not validated yet.
         for run in command.runs:
             messages[run.key_number] += run.count
         machine = self._machine()
@@ -55,7 +59,7 @@ class EarlyLeases:
                     self._coming[queue] += messages[number]
 
     def leaving(self, add: Add) -> None:
-        """Share the messages that were published since the last call among as many consumers, at most."""
+        """Distribute the messages published since the last call, using at most one consumer per message."""
         if not self._coming:
             return
         coming, self._coming = self._coming, defaultdict(int)
@@ -73,10 +77,7 @@ class EarlyLeases:
                 self._takers[queue] = takers | served
 
 
-# Lets the answers of consumers enter the log together with other commands.
-#
-# No program waits until an answer is stored, unless it ends. Alone in the log, an answer would cost every member as
-# much as a publish. So it waits for a command of another caller, but only for a moment.
+# The longest time that an ack lingers.
 
 WAIT_S: Final = 0.01
 
@@ -84,11 +85,11 @@ WAIT_S: Final = 0.01
 class _Waiting(NamedTuple):
     command: AnyCommand
     deadline_s: float
-    left: "asyncio.Future[asyncio.Future[AnyReply]]"  # has the future of the reply
+    left: "asyncio.Future[asyncio.Future[AnyReply]]"  # Resolves to the future of the reply.
 
 
 class LateAnswers:
-    """The answers that wait at this member; a `Companion` of the log."""
+    """Holds the acks that linger on this member. It is a `Companion` of the log."""
 
     def __init__(self, log: ReplicatedLog) -> None:
         self._log = log
@@ -96,7 +97,7 @@ class LateAnswers:
         self._has_company = False
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        """Replicate a command as `ReplicatedLog.propose` does, with the next one that comes within WAIT_S."""
+        """Like `ReplicatedLog.propose`, but share a batch with the next command that arrives within WAIT_S."""
         left: asyncio.Future[asyncio.Future[AnyReply]] = asyncio.get_running_loop().create_future()
         waiting = _Waiting(command, deadline_s, left)
         self._waiting.append(waiting)
@@ -110,11 +111,11 @@ class LateAnswers:
         return await self._log.propose(command, deadline_s=deadline_s)
 
     def proposed(self, _command: AnyCommand) -> None:
-        """Take note of a command that is on its way to the log."""
+        """Record that a command is about to enter the log."""
         self._has_company = True
 
     def leaving(self, add: Add) -> None:
-        """Let all answers follow the commands since the last call."""
+        """Append all lingering acks to the batch, if it has other commands."""
         if not self._has_company:
             return
         self._has_company = False

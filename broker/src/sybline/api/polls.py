@@ -1,8 +1,8 @@
-"""The consumers that fetched from a queue lately, as far as the leader knows (N-6).
+"""Tracks, on the leader, which consumers have recently fetched from each queue (N-6).
 
-Owns the leader's memory, the notes with which other members report to it and ask it, and how often they report. A new
-leader learns it from the next polls. The memory only serves to keep a nacked message away from the consumer that
-returned it, for a while. Notes of other kinds are passed on to `consumer_reports.py`.
+This is used only to withhold a nacked message for a while from the consumer that nacked it. Other members report polls
+and query the leader through barrier notes. A new leader rebuilds the table from the next polls. Other kinds of notes
+are passed on to `consumer_reports.py`.
 """
 
 from collections import OrderedDict
@@ -21,17 +21,17 @@ _NEVER_S: Final = float("-inf")
 
 
 def _same_length(consumer: bytes) -> bytes:
-    """Return a consumer id as notes have it. Those of sessions outside the log are shorter."""
+    """Pad a consumer id to the fixed length used in notes. Ids of sessions outside the log are shorter."""
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 
 def polled_note(queue: str, consumer: bytes) -> bytes:
-    """Return the note that tells the leader of a poll."""
+    """Return the note that reports a poll to the leader."""
     return _POLLED + _same_length(consumer) + queue.encode()
 
 
 def question_note(queue: str, consumer: bytes) -> bytes:
-    """Return the note that asks the leader whether another consumer polls. `is_yes` reads the answer."""
+    """Return the note that asks the leader whether another consumer polls. `is_yes` parses the reply."""
     return _ASKED + _same_length(consumer) + queue.encode()
 
 
@@ -41,7 +41,7 @@ def is_yes(answer: bytes) -> bool:
 
 
 class _Lately:
-    """The last two consumers that polled a queue: enough to know, for each consumer, whether another one polled."""
+    """The last two distinct pollers of a queue, which suffice to tell any consumer whether another one has polled."""
 
     __slots__ = ("earlier", "earlier_s", "last", "last_s")
 
@@ -60,18 +60,18 @@ class _Lately:
 
 
 class PollMemory:
-    """The polls that this member knows of. It matters only while the member leads. Replication calls `on_note`."""
+    """The polls known to this member, which matter only while it is the leader. Replication calls `on_note`."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._queues: OrderedDict[str, _Lately] = OrderedDict()  # least recently polled first
+        self._queues: OrderedDict[str, _Lately] = OrderedDict()  # The least recently polled is first.
         self.consumers = ReportedConsumers(clock)
 
     def __len__(self) -> int:
         return len(self._queues)
 
     def note(self, queue: str, consumer: bytes) -> None:
-        """Remember a poll."""
+        """Record a poll."""
         lately = self._queues.get(queue)
         if lately is None:
             lately = self._queues[queue] = _Lately()
@@ -90,7 +90,7 @@ class PollMemory:
         return age_s * 1000 <= limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
 
     def on_note(self, note: bytes) -> bytes:
-        """Handle a member's note and return the answer. The answer to a malformed note is empty."""
+        """Handle a member's note and return the reply, which is empty for a malformed note."""
         kind, consumer = note[:1], note[1 : 1 + CONSUMER_BYTES]
         if kind not in (_POLLED, _ASKED):
             return self.consumers.on_note(note)
@@ -105,11 +105,11 @@ class PollMemory:
 
 
 class PollReports:
-    """Decides when this member reports a poll to the leader: at once, and then once in POLL_REPORT_MS at most."""
+    """Rate-limits poll reports to the leader: the first is sent immediately, then at most one per POLL_REPORT_MS."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._told_s: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # oldest first
+        self._told_s: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # The oldest report is first.
         self._term = -1
 
     def is_due(self, queue: str, consumer: bytes, term: int) -> bool:

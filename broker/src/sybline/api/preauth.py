@@ -1,8 +1,8 @@
-"""Limits for callers without a session, here called strangers, so that they cannot slow down the others.
+"""Limits the resources of unauthenticated clients, so that they cannot slow down the others.
 
-The headers of a call arrive first and have its token. The request is read only after the token was checked. So a
-stranger cannot make a member keep a large request, or wait for one that never comes. For methods that need no session,
-this module limits how many requests are awaited and how many calls are open.
+A call's headers carry its token and arrive first, and the request is read only after the token is verified. An
+unauthenticated client therefore cannot make a member buffer a large request, or wait for one that never arrives. For
+methods that need no session, this module limits the number of pending requests and open calls.
 """
 
 import asyncio
@@ -70,20 +70,20 @@ def check_metadata(metadata: Iterable[tuple[str, str]]) -> None:
 
 
 class AwaitedRequests:
-    """Requests of strangers that have not arrived completely: one table for all methods.
+    """Bounds the unauthenticated requests that have not fully arrived, across all methods.
 
-    Each may take the memory of the largest request before its last byte arrives. A normal request is complete at once,
-    so the oldest one is given up first. But it gets at least STRANGERS_REQUEST_S_MIN, because a busy member reads late.
+    Each can buffer up to the maximum request size. A normal request arrives at once, so the oldest is evicted first. It
+    still gets STRANGERS_REQUEST_S_MIN, because a busy member may read late.
     """
 
     def __init__(self, request_bytes_max: int) -> None:
-        """`request_bytes_max`: the size of the largest request that gRPC lets in."""
+        """`request_bytes_max` is the size of the largest request that gRPC accepts."""
         self._most = max(1, limits.STRANGERS_AWAITED_MAX * limits.MESSAGE_BYTES_MAX // request_bytes_max)
-        # The oldest first, each with the time until which it is kept in any case.
+        # The timeout of each request, oldest first, with the earliest time at which it may be evicted.
         self._patience: OrderedDict[asyncio.Timeout, float] = OrderedDict()
 
     async def read_next(self, context: Any, *, deadline_s: float) -> Any:
-        """Return the next request of a call, or EOF. If too many are awaited, the oldest is given up.
+        """Return the next request of a call, or EOF. If too many are pending, evict the oldest.
 
         Raises:
             CallError: the request did not arrive in time, or is too large.
@@ -105,14 +105,14 @@ class AwaitedRequests:
 
 
 class Strangers:
-    """Counts calls that need no session."""
+    """Bounds the number of open calls that need no session."""
 
     def __init__(self, awaited: AwaitedRequests) -> None:
         self._calls = 0
         self._awaited = awaited
 
     def admit(self, context: Any) -> None:
-        """Count a call until its client has read the answer.
+        """Count a call until its client has read the response.
 
         Raises:
             CallError: STRANGERS_CALLS_MAX calls are open already.
@@ -137,7 +137,7 @@ class Strangers:
         return _present(await self._awaited.read_next(context, deadline_s=deadline_s))
 
     async def read_requests(self, context: Any) -> AsyncIterator[Any]:
-        """Admit a call and yield its requests. A client that sends none for a while has to call again.
+        """Admit a call and yield its requests. An idle client times out and has to call again.
 
         Raises:
             CallError: as `admit` and `AwaitedRequests.read_next`.
@@ -152,9 +152,9 @@ class Strangers:
 
 
 class OpenServices(grpc.GenericRpcHandler):
-    """Services of libraries that need no session: health and reflection.
+    """Applies these limits to the library services that need no session: health and reflection.
 
-    Their functions for adding a service to a server get this object instead of the server.
+    Pass this object instead of the server to their `add_…_to_server` functions.
     """
 
     def __init__(self, awaited: AwaitedRequests) -> None:
@@ -166,16 +166,16 @@ class OpenServices(grpc.GenericRpcHandler):
         self._services += services
 
     def add_registered_method_handlers(self, *_: object) -> None:
-        """Ignore the methods. If they were registered, the server would look for each of them at every call."""
+        """Ignore registered methods, which the server would otherwise scan on every call."""
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        """Return the handler of a call; None: it calls another service."""
+        """Return the handler of a call, or None if it is for another service."""
         found = (service.service(handler_call_details) for service in self._services)
         handler = next(filter(None, found), None)
         return None if handler is None else self._bound(handler)
 
     def _bound(self, handler: Any) -> Any:
-        """Return a handler that does the same within the limits. It is a stream, because every kind of call fits."""
+        """Wrap a handler in the limits. The wrapper is a bidirectional stream, which fits every kind of call."""
 
         async def behave(_: AsyncIterator[Any], context: Any) -> None:
             try:

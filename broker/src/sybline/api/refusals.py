@@ -1,6 +1,7 @@
-"""Turns refusals of the state machine into errors with the codes and texts of the wire contract (§6).
+"""Maps failures of the lower layers to CallErrors, and CallErrors to gRPC statuses (wire contract §4.1, §6).
 
-Pure. Every `Reason` has its line here. `error_texts` builds the texts.
+Every `Reason` of the state machine, every `ChangeReason` of membership, and every exception of replication or hashing
+gets its status code and text here.
 """
 
 from collections import Counter
@@ -11,41 +12,41 @@ from sybline.api.error_texts import CallError, Word, escape, no_session, refuse
 from sybline.state_machine.replies import Reason, Refused, SettleFailure
 
 UNSETTLED_IDS_NAMED_MAX: Final = 10
-_SOON_S: Final = 1.0  # a consumer may have made room by then
+_SOON_S: Final = 1.0  # The retry delay after a transient failure.
 _Mapper = Callable[[Refused], CallError]
 
 
 def refusal(refused: Refused) -> CallError:
-    """Return the error that tells a caller why a command was refused."""
+    """Return the error for a command that the state machine rejected."""
     return _MAPPERS[refused.reason](refused)
 
 
 def forbidden(action: str, entity: str) -> CallError:
-    """Return the denial: it names action and object, and nothing that exists (A-2)."""
+    """Return the permission error. It names the action and resource, but does not reveal what exists (A-2)."""
     on = (entity,) if entity else ()
     text = "does not have permission to perform action {}" + " on {}" * len(on)
     return refuse("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", facts={"action": action})
 
 
 def invalid_login() -> CallError:
-    """Return the one answer to an unknown user and to a wrong password (U-5)."""
+    """Return the error that an unknown user and a wrong password share (U-5)."""
     return refuse("UNAUTHENTICATED", "invalid login details", reason="INVALID_LOGIN")
 
 
 def no_users_yet() -> CallError:
-    """Return the answer to a login before the first administrator is there: no password is wrong yet."""
+    """Return the retryable error for a login before the first administrator exists."""
     text = "the first administrator is not created yet, nothing was done"
     return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_SOON_S)
 
 
 def other_users_password() -> CallError:
-    """Return the answer to ChangePassword with the name of another user."""
+    """Return the error for ChangePassword with another user's name."""
     text = "password of another user cannot be changed"
     return refuse("PERMISSION_DENIED", text, reason="OTHER_USERS_PASSWORD")
 
 
 def pepper_differs() -> CallError:
-    """Return the answer to CreateUser with a hash that no password could match in this cluster."""
+    """Return the error for CreateUser with a hash that no password could match in this cluster."""
     text = (
         "the password hash was made with another pepper: only a cluster that was started with the same "
         "passwords.pepper can take it"
@@ -54,17 +55,17 @@ def pepper_differs() -> CallError:
 
 
 def queue_not_found(queue: str) -> CallError:
-    """Return the answer to a fetch from, or an answer to, an unknown queue."""
+    """Return the error for an unknown queue."""
     return refuse("NOT_FOUND", "queue does not exist: {}", queue, reason=Reason.QUEUE_NOT_FOUND.name)
 
 
 def user_exists() -> CallError:
-    """Return the answer to CreateUser with a name that is taken."""
+    """Return the error for CreateUser with a name that is taken."""
     return refuse("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
 
 def _frame_missing(refused: Refused) -> CallError:
-    """Return the error that ends a publish stream: an earlier frame is missing, or the producer is forgotten."""
+    """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
     newest = refused.values[0]
     if not newest:
         text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
@@ -74,13 +75,13 @@ def _frame_missing(refused: Refused) -> CallError:
 
 
 def unsettled(reason: Reason, message_id: str) -> CallError:
-    """Return the answer to Ack and Nack of a message that the caller may not settle; the id as text."""
+    """Return the error for an Ack or Nack of a message that the caller does not hold."""
     code, why = ("FAILED_PRECONDITION", ": lease lost") if reason is Reason.LEASE_LOST else ("NOT_FOUND", "")
     return refuse(code, "could not find item with id: {}" + why, Word(escape(message_id)), reason=reason.name)
 
 
 def unsettled_batch(failures: Iterable[SettleFailure], first_ids: Sequence[str], asked: int) -> CallError:
-    """Return the answer to BatchAck and BatchNack: the first ids, and counts by cause; the others are settled (B-4)."""
+    """Return the error for a partly failed BatchAck or BatchNack: the first ids, and counts by reason (B-4)."""
     counts: Counter[str] = Counter()
     for failure in failures:
         counts[failure.reason.name] += failure.count
@@ -97,7 +98,7 @@ def unsettled_batch(failures: Iterable[SettleFailure], first_ids: Sequence[str],
 
 
 def unknown_user_named(name: str) -> CallError:
-    """Return the answer of AssignRole and UnassignRole to an unknown user; DeleteUser has its own."""
+    """Return the error for an unknown user in AssignRole and UnassignRole. DeleteUser has its own text."""
     return refuse("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
 
@@ -122,12 +123,12 @@ def _queue_exists(refused: Refused) -> CallError:
 
 
 def _value(what: str | int, value: str | int) -> str | int:
-    """Return a value for a text. Only routing keys are names of callers; other values are numbers or fixed words."""
+    """Prepare a value for an error text. Only routing keys are client-supplied and need quoting."""
     return value if what == "routingKey" or isinstance(value, int) else Word(value)
 
 
 def _full_of(unit: str) -> _Mapper:
-    """Return the mapper for a queue without room for further messages or bytes."""
+    """Return the mapper for a queue that has reached its limit of messages or bytes."""
 
     def build(refused: Refused) -> CallError:
         most, present, asked = refused.values
@@ -148,10 +149,7 @@ def _full_of(unit: str) -> _Mapper:
 
 
 def _bytes_full(refused: Refused) -> CallError:
-    """Return the error of a queue without room for bytes.
-
-    Clients are not asked to repeat messages that would not fit the empty queue.
-    """
+    """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
     most, _, asked = refused.values
     if int(asked) <= int(most):
         return _full_of("bytes")(refused)
@@ -178,12 +176,12 @@ def _internal(refused: Refused) -> CallError:
 
 
 def outcome_unknown() -> CallError:
-    """Return the answer when a command may or may not have been applied (C-3)."""
+    """Return the error for a command that may or may not have been applied (C-3)."""
     return refuse("UNKNOWN", "the outcome of the call is unknown", reason="OUTCOME_UNKNOWN")
 
 
 def _text(code: str, template: str) -> _Mapper:
-    """Return the mapper for a text with the subject of the refusal as `{0}` and its values as `{1}`, `{2}`, …"""
+    """Return the mapper for a template with the rejection's subject as `{0}` and its values as `{1}`, `{2}`, …"""
     return lambda refused: refuse(code, template, refused.subject, *refused.values, reason=refused.reason.name)
 
 

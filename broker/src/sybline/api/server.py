@@ -1,6 +1,6 @@
-"""The client port: listener, services on it, and how it closes (wire contract §1, C-6).
+"""The gRPC server on the client port: its options, services and graceful shutdown (wire contract §1, C-6).
 
-Every gRPC option that matters is set here, because a new version may change a default.
+Every gRPC option that matters is set explicitly, because a new version may change a default.
 """
 
 import asyncio
@@ -45,42 +45,42 @@ _SERVICES: Final = (
 )
 _KNOCK_S: Final = 0.01
 OPTIONS: Final = (
-    # An answer may have one body above the usual size, also from a member with a higher limit.
+    # A response may hold one oversized body, possibly published through a member with a higher limit.
     ("grpc.max_send_message_length", limits.BODY_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES),
     ("grpc.max_metadata_size", limits.REFUSED_METADATA_BYTES_MAX),
     ("grpc.absolute_max_metadata_size", limits.REFUSED_METADATA_BYTES_MAX),
     ("grpc.max_concurrent_streams", limits.CALLS_PER_CONNECTION_MAX),
-    # gRPC counts a call until its end is sent. With the exact limit, clients that use all of it would be refused.
+    # gRPC counts a call until its trailers are sent, so it would reject clients that use exactly the limit.
     ("grpc.http.overload_protection", 0),
-    # Calls that have arrived and not begun. gRPC answers more with CANCELLED, as if the client had left.
+    # Calls that have arrived but not started. gRPC fails the excess with CANCELLED, as if the client had gone.
     ("grpc.server.max_pending_requests", limits.CALLS_AT_ONCE_MAX),
     ("grpc.server.max_pending_requests_hard_limit", limits.CALLS_AT_ONCE_MAX),
-    # gRPC answers a call that has not begun after this time with CANCELLED, too. The call's deadline must end it first.
+    # gRPC also cancels a call that has not started after this time. The call's deadline must expire first.
     ("grpc.server_max_unrequested_time_in_server", int(limits.CONNECTION_GRACE_S)),
-    ("grpc.so_reuseport", 0),  # a port in use is an error, not a second listener
-    ("grpc.keepalive_time_ms", 60_000),  # finds clients that vanished without closing their connection
+    ("grpc.so_reuseport", 0),  # A port in use must be an error, not a second listener.
+    ("grpc.keepalive_time_ms", 60_000),  # Detects clients that vanished without closing their connection.
     ("grpc.keepalive_timeout_ms", 20_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", limits.CLIENT_PING_MS_MIN),
     ("grpc.http2.max_ping_strikes", 2),
-    # Otherwise gRPC keeps as much as the network carries while a stream is not read, for each connection.
+    # Otherwise gRPC buffers a bandwidth-delay product for each connection with an unread stream.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", limits.UNREAD_BYTES),
 )
 
 
 def _connections_limit(reserved_files: int) -> tuple[str, int]:
-    """Return the option that bounds connections: they must not take the open files that storage and members need."""
+    """Return the option that limits connections, leaving enough file descriptors for storage and peers."""
     left = open_files_max() - limits.OWN_OPEN_FILES_MAX - reserved_files
     return "grpc.max_allowed_incoming_connections", min(limits.CLIENT_CONNECTIONS_MAX, left)
 
 
 def _connection_age(age_s: float) -> tuple[tuple[str, int], ...]:
-    """Return the options that let clients connect anew from time to time; gRPC varies the age by a tenth.
+    """Return the options that make clients reconnect periodically. gRPC adds 10% jitter to the age.
 
-    The grace is for what is still open then. A stream that has just begun must reach its own age, and the messages that
-    it brought may be in work for as long as they can be leased.
+    The grace period covers streams that are still open. One that has just started must reach its own maximum age, and
+    its messages may then be processed for as long as they can be leased.
     """
     grace_s = longest_stream_s(age_s) + limits.CONNECTION_GRACE_S
     return (
@@ -90,7 +90,7 @@ def _connection_age(age_s: float) -> tuple[tuple[str, int], ...]:
 
 
 class ApiServer:
-    """Serves MQ.MQEndpoints, sybline.v1.Admin, health, and reflection if wanted, on one port."""
+    """Serves MQ.MQEndpoints, the sybline.v1 services, health and optionally reflection on one port."""
 
     def __init__(
         self,
@@ -104,10 +104,17 @@ class ApiServer:
         reserved_files: int = 0,
         die: Die = end_process,
     ) -> None:
-        """`host` "": all interfaces. `port` 0: any free port. `credentials` None: plain text.
+        """Prepare the server.
 
-        `reserved_files`: open files that gRPC must leave to the clients of other listeners.
-        `die` is called if gRPC stops serving by itself, because it closes its port then and raises no error.
+        Args:
+            parts: The member's components.
+            host: The address to listen on; "" means all interfaces.
+            port: The port; 0 picks a free one.
+            reflection: Whether to serve gRPC reflection.
+            connection_age_s: The maximum age of a connection.
+            credentials: The TLS credentials, or None for plaintext.
+            reserved_files: File descriptors to leave for the clients of other listeners.
+            die: Called if gRPC stops by itself, in which case it closes its port without raising an error.
         """
         self._parts = parts
         self._host = host
@@ -115,7 +122,7 @@ class ApiServer:
         self._connection_age_s = connection_age_s
         self._credentials = credentials
         self._reserved_files = reserved_files
-        self.port = port  # the real port after the start
+        self.port = port  # The actual port after `start`.
         self._health = HealthService(*_SERVICES)
         self._server: grpc.aio.Server | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -134,7 +141,7 @@ class ApiServer:
         return self._parts.request_bytes_max
 
     async def start(self) -> None:
-        """Listen and take calls.
+        """Start listening and serving calls.
 
         Raises:
             OSError: the port cannot be used. The text names it.
@@ -146,7 +153,7 @@ class ApiServer:
                 _connections_limit(self._reserved_files),
                 *_connection_age(self._connection_age_s),
             ),
-            compression=grpc.Compression.NoCompression,  # old clients cannot decompress (wire §3)
+            compression=grpc.Compression.NoCompression,  # Legacy clients cannot decompress (wire §3).
             maximum_concurrent_rpcs=limits.CALLS_AT_ONCE_MAX,
         )
         server.add_generic_rpc_handlers(
@@ -166,18 +173,18 @@ class ApiServer:
         ]
 
     async def answer(self, path: str, context: Context) -> bytes | CallError:
-        """Carry out the call of a method by its gRPC path, for another protocol."""
+        """Execute a method by its gRPC path, on behalf of another protocol."""
         return await self._edge.answer(path, context)
 
     def set_serving(self, serving: bool) -> None:
-        """Answer health checks so from now on. Calls are served either way."""
+        """Set the status that health checks report. Calls are served either way."""
         self._health.set_serving(serving)
 
     async def drain(self, grace_s: float) -> None:
-        """Stop: no new connections or calls; calls in flight have `grace_s` seconds to finish.
+        """Stop accepting connections and calls, and give calls in flight `grace_s` seconds to finish.
 
-        gRPC answers calls that arrive while it stops with CANCELLED, which clients take for an error. So clients get
-        their last answers only after they were told to reconnect, and then they find the port closed.
+        gRPC fails calls that arrive during shutdown with CANCELLED, which clients treat as an error. So the last
+        responses are held back until clients have been told to reconnect and the port is closed.
         """
         self._health.end()
         self._long_calls.end()
@@ -194,7 +201,7 @@ class ApiServer:
             await stopping
 
     async def _port_closes(self) -> None:
-        """Return when the port accepts no connection any more. gRPC closes it in a thread and does not say when."""
+        """Wait until the port rejects connections. gRPC closes it in a thread, without notification."""
         with contextlib.suppress(OSError, TimeoutError):
             async with asyncio.timeout(limits.PORT_CLOSES_S_MAX):
                 while True:

@@ -1,8 +1,3 @@
-"""How errors travel: gRPC code, text, and `google.rpc` details (wire contract §4.1).
-
-`error_texts` builds the texts. This module chooses the text for each error that replication or hashing raises.
-"""
-
 from typing import Any, Final
 
 import grpc
@@ -29,8 +24,8 @@ from sybline.errors import (
 DETAILS_KEY: Final = "grpc-status-details-bin"
 _DOMAIN: Final = "sybline"
 _SOON_S: Final = 1.0
-_UPGRADE_S: Final = 10.0  # until a member that is being upgraded may be back
-_TIMER_S: Final = 0.01  # a timer may fire so much early
+_UPGRADE_S: Final = 10.0  # The time that a member may need to return from an upgrade.
+_TIMER_S: Final = 0.01  # A timer may fire this much too early.
 
 
 def code_of(error: CallError) -> grpc.StatusCode:
@@ -55,11 +50,11 @@ def encode_details(error: CallError) -> bytes:
 
 
 async def end_with(context: "grpc.aio.ServicerContext[Any, Any]", error: CallError) -> None:
-    """End a call with an error. The handler must return then.
+    """Abort a call with an error. The handler must return afterwards.
 
-    gRPC raises its own error here, keeps it in the context, and raises it again when the handler has returned. With the
-    frames of this module it would refer to the context, so both would stay in memory until the collector finds them. So
-    would what the client has sent and nobody has read.
+    gRPC raises AbortError here, stores it in the context, and raises it again after the handler returns. Its traceback
+    refers to the context, and that cycle would keep both, and any unread client data, in memory until the garbage
+    collector runs. So the traceback is stripped.
     """
     try:
         await context.abort(code_of(error), error.text, ((DETAILS_KEY, encode_details(error)),))
@@ -72,7 +67,7 @@ def _add(status: status_pb2.Status, detail: Message) -> None:
 
 
 def describe(error: SyblineError, remaining_s: float) -> CallError:
-    """Return the error for the client. `remaining_s` is the time that was left for the call."""
+    """Map an exception of replication or hashing to a CallError. `remaining_s` is the time left for the call."""
     if isinstance(error, NoLeader):
         return no_leader()
     if isinstance(error, Behind):

@@ -1,8 +1,8 @@
-"""Sessions that are kept in a store, Redis, instead of the log (ADR-0011).
+"""Sessions that are stored in Redis instead of the log (ADR-0011).
 
-The store says which tokens exist, the log says which sessions have ended. So this member may remember what the store
-said. It asks again after ASK_AGAIN_S, because another cluster may have ended the session. If the store gives no answer,
-what it said last counts for the time that the settings state.
+Redis records which tokens exist, and the log records which sessions are revoked, so a member can safely cache tokens.
+It revalidates them after ASK_AGAIN_S, because another cluster may have revoked the session. While Redis is unreachable,
+a cached token stays valid for `sessions.outage_s`.
 """
 
 import secrets
@@ -23,14 +23,14 @@ from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 
 ASK_AGAIN_S: Final = 5.0
-# The clocks of clusters that share a realm may differ by so much. A session that began in another cluster counts as
-# that much older, so that no end of sessions misses it.
+# The maximum clock skew between clusters that share a realm. A session from another cluster is treated as this much
+# older, so that no revocation misses it.
 CLOCKS_APART_MS: Final = 60_000
 _KNOWN_MAX: Final = limits.SESSIONS_MAX
 
 
 class StoredSessions:
-    """Opens, finds and ends these sessions."""
+    """Opens, looks up and deletes sessions in the store."""
 
     def __init__(
         self,
@@ -42,30 +42,31 @@ class StoredSessions:
         cluster_id: str,
         outage_s: float,
     ) -> None:
-        """`outage_s`: for how long a session goes on that the store confirmed last."""
+        """`outage_s` is how long a session stays valid after the store last confirmed it."""
         self._store = store
         self._log = log
         self._machine = machine
         self._clock = clock
         self._cluster_id = cluster_id
         self._outage_s = outage_s
-        self._known: OrderedDict[bytes, tuple[StoredSession, float]] = OrderedDict()  # and when the store said so
+        # The cached sessions, each with the time at which the store confirmed it.
+        self._known: OrderedDict[bytes, tuple[StoredSession, float]] = OrderedDict()
 
     @property
     def is_in_use(self) -> bool:
-        """Return whether new sessions go to the store: all members must know of such sessions."""
+        """Return whether new sessions go to the store, which all members must support."""
         return self._machine().version >= SINCE_VERSION
 
     async def close(self) -> None:
         """Close the connections to the store."""
         await self._store.close()
 
-    # --- calls ---
+    # --- lookup ---
     async def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
-        """Return the user and session of a live token; None: there is none. `user` as in `StateMachine.caller_of`.
+        """Return the caller of a valid token, or None. `user` is as in `StateMachine.caller_of`.
 
         Raises:
-            CallError: UNAVAILABLE: the store gives no answer, and this member has not seen the token lately.
+            CallError: UNAVAILABLE if the store does not respond and the token is not cached.
         """
         if not self.is_in_use:
             return None
@@ -76,7 +77,7 @@ class StoredSessions:
         return caller if self._machine().has_session(caller) else None
 
     async def ends_ms(self, token_hash: bytes) -> int:
-        """Return the log time at which a token ends; 0: there is no such token.
+        """Return the log time at which a token expires, or 0 if it does not exist.
 
         Raises:
             CallError: as `caller_of`.
@@ -109,15 +110,15 @@ class StoredSessions:
         apart_ms = 0 if session.cluster == self._cluster_id else CLOCKS_APART_MS
         return Caller(session.user, outside_consumer(session.random, max(0, session.began_ms - apart_ms)))
 
-    # --- begin and end ---
+    # --- login and logout ---
     async def open(self, user: str, began_ms: int, token_hash: bytes, token_ms: int, older_hash: bytes) -> bool:
-        """Store a new token, which continues the session of an older token of the user if there is one (S-6).
+        """Store a new token. It resumes the session of the user's older token, if there is one (S-6).
 
-        `began_ms` is `StateMachine.next_begin_ms` from before the password was checked. Returns False if the user's
-        sessions were ended since then.
+        `began_ms` is `StateMachine.next_begin_ms` from before the password was verified. Returns False if the user's
+        sessions have been revoked since then.
 
         Raises:
-            CallError: UNAVAILABLE: the store gives no answer.
+            CallError: UNAVAILABLE if the store does not respond.
         """
         now_ms = self._log.now_ms()
         try:
@@ -132,7 +133,7 @@ class StoredSessions:
                     older, token_hash=token_hash, ends_ms=now_ms + token_ms, earlier=older_hash, later=b""
                 )
             await self._put(session, now_ms)
-            if older is not None:  # the older token works on for a while (S-7)
+            if older is not None:  # The older token stays valid for a grace period (S-7).
                 ends_ms = max(older.ends_ms, now_ms + limits.OLD_TOKEN_GRACE_MS)
                 prolonged = msgspec.structs.replace(older, ends_ms=ends_ms, later=token_hash)
                 await self._put(prolonged, now_ms, only_existing=True)
@@ -145,10 +146,10 @@ class StoredSessions:
         return older.user == user and is_in_time and self._machine().has_session(self._caller(older))
 
     async def renew(self, token_hash: bytes, token_ms: int) -> int:
-        """Let a live token last for `token_ms` from now on (S-12), and return the log time at which it ends.
+        """Extend a valid token to `token_ms` from now (S-12), and return the log time at which it expires.
 
         Raises:
-            CallError: UNAVAILABLE: the store gives no answer. UNAUTHENTICATED: the token is gone.
+            CallError: UNAVAILABLE if the store does not respond, or UNAUTHENTICATED if the token is gone.
         """
         now_ms = self._log.now_ms()
         try:
@@ -169,9 +170,9 @@ class StoredSessions:
         return is_stored
 
     async def tokens_of_session(self, token_hash: bytes) -> tuple[frozenset[bytes], int]:
-        """Return the hashes of all tokens of a token's session, and the log time at which the last one ends.
+        """Return the hashes of all tokens of a token's session, and the log time at which the last one expires.
 
-        The time is 0 if it is not known, because the store gives no answer or has lost the token.
+        The time is 0 if it is unknown, because the store does not respond or has lost the token.
         """
         last_ms, found = 0, set[bytes]()
         waiting = {token_hash}
@@ -190,12 +191,12 @@ class StoredSessions:
         return frozenset((*found, token_hash)), last_ms
 
     async def delete(self, token_hashes: Iterable[bytes]) -> None:
-        """Delete the tokens of a session whose end is in the log. Without an answer of the store, the log counts."""
+        """Delete the tokens of a revoked session. This is best effort, because the revocation is in the log."""
         with suppress(StoreUnreachable):
             for each in token_hashes:
                 await self._store.delete(each)
 
 
 def unreachable() -> CallError:
-    """Return the answer to a call that needs the store. It must not send clients into a new login (S-3)."""
+    """Return the error for an unreachable store. It must not make clients log in again (S-3)."""
     return refuse("UNAVAILABLE", "session store is unreachable", reason="SESSION_STORE_UNREACHABLE", retry_after_s=1.0)

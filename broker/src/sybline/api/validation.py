@@ -1,7 +1,7 @@
-"""Shape and size of every field of every request (wire contract §6, Z-1, Z-2).
+"""Validates the format and size of request fields (wire contract §6, Z-1, Z-2).
 
-Each check raises a `CallError` with code INVALID_ARGUMENT. Its text names the field, its size and the limit. Texts that
-old clients know stay the same to the letter. Pure; knows no sessions and no state.
+Each check raises a `CallError` with INVALID_ARGUMENT, whose text names the field, its size and the limit. Texts that
+legacy clients know must not change. The checks use no sessions and no state.
 """
 
 import re
@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.api.error_texts import BYTES_MAX, CallError, Word, refuse
 from sybline.v1 import mq_pb2
 
-_PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # a quick check that most names pass
+_PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _USER_NAME: Final = re.compile(r"[!-~]+")
 _USER_NAME_FORBIDDEN: Final = ":/%,"
@@ -26,7 +26,7 @@ def invalid(field: str, template: str, *values: str | int) -> CallError:
 
 
 def too_large(field: str, template: str, *values: int) -> CallError:
-    """Return the error of a request or a message with too many bytes. The last of the values is the limit."""
+    """Return the error for an oversized request or message. The last value is the limit."""
     facts = {BYTES_MAX: values[-1]}
     return refuse("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, facts=facts)
 
@@ -96,12 +96,12 @@ def check_message(request: mq_pb2.MessageInfo, body_bytes_max: int) -> None:
 
 
 def check_body(body: bytes, bytes_max: int) -> None:
-    """Refuse an empty or over-long body (Z-4)."""
+    """Reject an empty or oversized body (Z-4)."""
     check_body_size(len(body), bytes_max)
 
 
 def check_body_size(size: int, bytes_max: int) -> None:
-    """Refuse the size of an empty or over-long body (Z-4)."""
+    """Like `check_body`, given only the size."""
     if not size:
         raise invalid("data", "data must contain some information")
     if size > bytes_max:
@@ -110,21 +110,21 @@ def check_body_size(size: int, bytes_max: int) -> None:
 
 
 def check_batch_count(messages: int) -> None:
-    """Refuse more messages than a log entry can number."""
+    """Reject more messages than a log entry can address."""
     if messages > limits.BATCH_MESSAGES_MAX:
         most = limits.BATCH_MESSAGES_MAX
         raise invalid("messages", "batch of {} messages exceeds the limit of {}", messages, most)
 
 
 def check_batch_keys(keys: int) -> None:
-    """Refuse more distinct routing keys than the log entry of a batch has room for."""
+    """Reject more distinct routing keys than a log entry can hold."""
     if keys > limits.BATCH_KEYS_MAX:
         text = "number of distinct routing keys in a batch exceeds the limit of {}"
         raise invalid("messages", text, limits.BATCH_KEYS_MAX)
 
 
 def check_idempotency_key(key: str) -> None:
-    """Refuse a syb-idempotency-key that is not 1 to 128 bytes of 0x21-0x7E (wire §3)."""
+    """Reject a syb-idempotency-key that is not 1 to 128 bytes of 0x21-0x7E (wire §3)."""
     if not 1 <= len(key) <= limits.IDEMPOTENCY_KEY_BYTES_MAX or not _KEY_CHARACTERS.fullmatch(key):
         most = limits.IDEMPOTENCY_KEY_BYTES_MAX
         text = "syb-idempotency-key must be 1 to {} bytes of printable ASCII without space"
@@ -132,14 +132,14 @@ def check_idempotency_key(key: str) -> None:
 
 
 def check_fetch(request: mq_pb2.RequestMessageData) -> None:
-    """Check GetMessages. An amount above FETCH_AMOUNT_MAX means that many."""
+    """Check GetMessages. An amount above FETCH_AMOUNT_MAX is capped, not rejected."""
     check_queue_name(request.queueName)
     if not request.amount:
         raise invalid("amount", "must request more than zero")
 
 
 def read_mark(headers: Mapping[str, str], key: str) -> bool:
-    """Return whether a header marks the call, such as a repeated GetMessages (wire §3)."""
+    """Parse a boolean header, such as the one that marks a retried GetMessages (wire §3)."""
     value = headers.get(key)
     if value not in (None, "true"):
         raise invalid(key, f"{key} must be true, or left out")
@@ -147,7 +147,7 @@ def read_mark(headers: Mapping[str, str], key: str) -> bool:
 
 
 def read_wait_ms(value: str) -> int:
-    """Return how long a GetMessages may wait for a message. A larger number means the limit (wire §3)."""
+    """Parse the long-poll timeout of GetMessages, capped at the limit (wire §3)."""
     if not _MILLISECONDS.fullmatch(value):
         raise invalid("syb-wait-ms", "syb-wait-ms must be a number of milliseconds: {}", value)
     return min(int(value), limits.FETCH_WAIT_MS_MAX)
@@ -164,7 +164,7 @@ def check_answer(request: mq_pb2.AckUpdate) -> None:
 
 
 def check_ids(queue: str, ids: Sequence[bytes], *, field: str) -> None:
-    """Check BatchAck and BatchNack: a malformed id refuses the whole call (B-1)."""
+    """Check BatchAck and BatchNack. One malformed id fails the whole call (B-1)."""
     check_queue_name(queue)
     if not ids:
         raise invalid(field, "id must not be empty")
@@ -214,12 +214,12 @@ def check_new_password(request: mq_pb2.ChangeCredentials) -> None:
 
 
 def check_role_document(document: str) -> None:
-    """Refuse an over-long role document; its content is judged by its parser."""
+    """Reject an oversized role document. The parser validates its content."""
     _check_bytes(document, "role document", "role", limits.ROLE_DOCUMENT_BYTES_MAX)
 
 
 def check_role_name(name: str, *, field: str) -> None:
-    """Check the name of a role that exists, or did: only its size, because it is looked up."""
+    """Check a role name that is only looked up, so that only its size matters."""
     if not name:
         raise invalid(field, "role name cannot be empty")
     _check_bytes(name, "role name", field, limits.ROLE_NAME_BYTES_MAX)

@@ -1,7 +1,9 @@
-"""Calls that stay open although nothing happens: streams, and fetches that wait for a message.
+"""Manages long-lived calls: streams, and long-polling fetches.
 
-Owns how many there may be, what wakes them, and how they end when this member stops: clients go on elsewhere without an
-error.
+`LongCalls` limits their number and ends them at shutdown, so that clients move to another member without an error.
+`ReadyQueues` wakes waiting consumers when messages become ready, whether through a publish, a nack or an expired lease.
+After entries are applied, it checks only the queues that have waiters, never individual messages. If that takes long,
+because consumers wait on thousands of queues, it checks less often.
 """
 
 import asyncio
@@ -22,7 +24,7 @@ _SOON_S: Final = 1.0
 
 
 class LongCalls:
-    """The long calls of this member."""
+    """The open streams and long polls of this member."""
 
     def __init__(self, parts: ApiParts) -> None:
         self.ready = ReadyQueues(parts.machine, parts.clock)
@@ -33,16 +35,16 @@ class LongCalls:
         parts.log.accompany(self.early)
         self.answers = LateAnswers(parts.log)
         parts.log.accompany(self.answers)
-        self._endings: set[asyncio.Event] = set()  # of all that are open
-        self._open = Counter[str]()  # by user
-        self.has_ended = False  # this member stops
+        self._endings: set[asyncio.Event] = set()  # One for each open call.
+        self._open = Counter[str]()  # The number of open calls per user.
+        self.has_ended = False  # Whether this member is shutting down.
 
     @contextmanager
     def opened(self, user: str) -> Iterator[asyncio.Event]:
-        """Count a call while the block lasts. The event is set when the call has to end.
+        """Track a call for the duration of the block. The event is set when the call must end.
 
         Raises:
-            CallError: too many are open, here or of this user.
+            CallError: this member or this user has too many open calls.
         """
         if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or len(self._endings) >= limits.LONG_CALLS_MAX:
             text = "limit reached: {} open streams and waiting calls on this member, {} of them of user {}"
@@ -61,7 +63,7 @@ class LongCalls:
 
     @contextmanager
     def consuming(self) -> Iterator[None]:
-        """Count a stream that consumes while the block lasts."""
+        """Track a consume stream for the duration of the block."""
         self._consume_streams += 1
         try:
             yield
@@ -69,26 +71,23 @@ class LongCalls:
             self._consume_streams -= 1
 
     def _awaits_messages(self) -> bool:
-        """Return whether this member must hear of new messages at once. A stream without credit may get some soon."""
+        """Return whether this member must learn of new messages promptly. A stream without credit may soon get some."""
         return self._consume_streams > 0 or self.ready.are_awaited()
 
     def end(self) -> None:
-        """End all calls. Those that begin later have to look at `has_ended`."""
+        """End all open calls. Calls that start later must check `has_ended`."""
         self.has_ended = True
         for ending in self._endings:
             ending.set()
 
 
-# Wakes consumers that wait for messages, whatever made them ready: a publish, a failed attempt, an expired lease.
-#
-# After entries were applied it looks at the queues that have waiting consumers, and at no message. Where that takes
-# long, because consumers wait at thousands of queues, it looks less often.
+# The pause after a scan, as a multiple of the time that the scan took.
 
 _RESTS: Final = 20  # times as long as a look took
 
 
 class ReadyQueues:
-    """The consumers that wait, by queue."""
+    """The waiting consumers of each queue."""
 
     def __init__(self, machine: Callable[[], StateMachine], clock: Clock) -> None:
         self._machine = machine
@@ -114,12 +113,12 @@ class ReadyQueues:
                     await wake.wait()
         except asyncio.CancelledError:
             self.forget(queue, wake)
-            self.look()  # it may have been woken just now, in place of another consumer
+            self.look()  # It may have just been woken in place of another consumer.
             raise
         self.forget(queue, wake)
 
     def forget(self, queue: str, wake: asyncio.Event) -> None:
-        """Do not set `wake` any more."""
+        """Remove a waiter."""
         waiting = self._waiting.get(queue, [])
         if wake in waiting:
             waiting.remove(wake)
@@ -127,7 +126,7 @@ class ReadyQueues:
                 del self._waiting[queue]
 
     def look(self) -> None:
-        """Wake as many consumers of each queue as it has ready messages, those that wait for longest first."""
+        """Wake one consumer per ready message in each queue, the longest-waiting first."""
         if not self._waiting or self._is_planned:
             return
         began_s = self._clock.monotonic_s()
@@ -141,7 +140,8 @@ class ReadyQueues:
             if ready == 0:
                 continue
             waiting = self._waiting[queue]
-            woken = waiting if ready is None else waiting[:ready]  # the queue is gone: its consumers have to know
+            # None means that the queue was deleted, which all its consumers must learn.
+            woken = waiting if ready is None else waiting[:ready]
             for wake in woken:
                 wake.set()
             del waiting[: len(woken)]

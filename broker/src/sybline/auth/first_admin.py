@@ -14,16 +14,16 @@ from typing import Final
 from sybline import limits
 from sybline.util.text import trim
 
-_PASSWORD_RANDOM_BYTES: Final = 24  # 32 characters that need no quoting anywhere
+_PASSWORD_RANDOM_BYTES: Final = 24  # This gives 32 characters that never need quoting.
 _TEMPORARY_RANDOM_BYTES: Final = 8
 _OWNER_ONLY: Final = 0o600
-_FILE_BYTES_MAX: Final = 4 * limits.PASSWORD_BYTES_MAX  # white space around the password included
+_FILE_BYTES_MAX: Final = 4 * limits.PASSWORD_BYTES_MAX  # Includes whitespace around the password.
 
 
 def load_or_create_password_file(path: Path, *, new: str = "") -> str:
     """Return the password in a file. If the file is missing, create it first with `new` or a random password.
 
-    Members that start at once with the same file agree on one password, and a crash leaves no half-written file.
+    Members that start concurrently with the same file agree on one password, and a crash leaves no partial file.
 
     Raises:
         OSError: the file cannot be read or created, or holds no password; the error names it.
@@ -35,7 +35,7 @@ def load_or_create_password_file(path: Path, *, new: str = "") -> str:
 
 
 def _create(path: Path, password: str) -> None:
-    """Write a file under another name, then link it: `path` appears with its whole content. An existing one stays."""
+    """Create the file atomically by linking a temporary file. An existing file is kept."""
     aside = path.with_name(f".{path.name}.{secrets.token_hex(_TEMPORARY_RANDOM_BYTES)}")
     descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _OWNER_ONLY)
     try:
@@ -65,7 +65,7 @@ def read_password_file(path: Path) -> str:
         OSError: the file cannot be read, or holds no password; the error names it.
     """
     with path.open("rb") as file:
-        raw = file.read(_FILE_BYTES_MAX)  # a longer file is refused, too: it is cut, and still too long
+        raw = file.read(_FILE_BYTES_MAX)  # A longer file is truncated here, and still rejected as too long.
     try:
         password = trim(raw.decode())
     except UnicodeDecodeError:

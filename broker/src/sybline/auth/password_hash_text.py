@@ -1,7 +1,7 @@
-"""Password hashes as text, so that another cluster can take them.
+"""Formats and parses password hashes, for export to another cluster.
 
-The text has the PHC string format: `$scrypt$ln=15,r=8,p=3,keyid=PEPPER$SALT$DIGEST`, binary parts in base64 without
-padding. `keyid` identifies the pepper and does not reveal it; it is missing if there is none.
+The text is in PHC string format: `$scrypt$ln=15,r=8,p=3,keyid=PEPPER$SALT$DIGEST`, with binary parts in unpadded
+base64. `keyid` identifies the pepper without revealing it, and is omitted if there is none.
 """
 
 import re
@@ -26,7 +26,7 @@ _FORM: Final = re.compile(
 
 
 class BadPasswordHash(ValueError):
-    """A text is no password hash that this version can use. The error's text does not contain it."""
+    """The text is not a password hash that this version can use. The error message does not quote it."""
 
 
 def write_password_hash(stored: PasswordHash) -> str:
@@ -37,15 +37,15 @@ def write_password_hash(stored: PasswordHash) -> str:
 
 
 def write_pepper_id(pepper_check: bytes) -> str:
-    """Return what identifies a pepper as a hash names it; "": there is none."""
+    """Return the `keyid` of a pepper, or "" if there is no pepper."""
     return _encode(pepper_check)
 
 
 def read_password_hash(text: str) -> PasswordHash:
-    """Return the hash that a text stands for.
+    """Parse a password hash.
 
     Raises:
-        BadPasswordHash: it has another form, or each login with it would cost more than with a hash of this version.
+        BadPasswordHash: the format is wrong, or the cost parameters exceed those of this version.
     """
     found = _FORM.fullmatch(text)
     if found is None:

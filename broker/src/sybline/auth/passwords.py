@@ -1,11 +1,10 @@
-"""Password hashes: scrypt in its own threads, never on the loop and never in apply (U-4).
+"""Hashes and verifies passwords with scrypt in a thread pool, never on the event loop or in apply (U-4).
 
-Owns how a password is hashed and compared, and how many hashes a member computes at once. Every check costs the same
-time, so that it does not tell whether a user exists (U-5): for an unknown user the password is compared with a hash
-that matches nothing, and for a hash of an earlier version, which cost less, the rest of today's cost is added.
+Every verification takes the same time, so it does not reveal whether a user exists (U-5). For an unknown user, the
+password is compared with a dummy hash. For a cheaper hash from an earlier version, the missing cost is added.
 
-A right password is hashed once for as long as its hash is stored. Otherwise a program that starts in many copies, or
-tries again because a busy member took longer than its deadline, would keep that member busy for good.
+A correct password is cached for as long as its hash is stored. Otherwise a client that starts many replicas, or that
+retries after a busy member missed its deadline, could keep that member busy indefinitely.
 """
 
 import asyncio
@@ -28,8 +27,8 @@ from sybline.util.operating_system import IS_LINUX
 
 T = TypeVar("T")
 SCHEME: Final = "scrypt"
-# One of the equivalent sets that OWASP's Password Storage Cheat Sheet asks for at least. This one needs 32 MiB a hash,
-# where N = 2^17 with p = 1 needs 128 MiB.
+# One of the equivalent minimum parameter sets in OWASP's Password Storage Cheat Sheet. It needs 32 MiB per hash,
+# whereas N = 2^17 with p = 1 needs 128 MiB.
 COST_N: Final = 32_768
 COST_R: Final = 8
 COST_P: Final = 3
@@ -37,17 +36,17 @@ SALT_BYTES: Final = 16
 DIGEST_BYTES: Final = 32
 PEPPER_CHECK_BYTES: Final = 8
 _PEPPER_CHECK_TEXT: Final = b"sybline pepper check"
-_RIGHT_PASSWORDS_MAX: Final = 10_000  # that are remembered, some 200 bytes each
-_HASHING_NICENESS: Final = 10  # so that the loop goes first on a machine with few cores
+_RIGHT_PASSWORDS_MAX: Final = 10_000  # The size of the cache, at about 200 bytes per entry.
+_HASHING_NICENESS: Final = 10  # The event loop must take priority on a machine with few cores.
 
 
 class PasswordHasher:
     """Hashes and verifies passwords, PASSWORD_HASHES_AT_ONCE at a time. PASSWORD_HASH_QUEUE_MAX more may wait."""
 
     def __init__(self, *, pepper: bytes = b"", earlier_peppers: Sequence[bytes] = (), cost_n: int = COST_N) -> None:
-        """`pepper` is a key for every hash (b"": none); `cost_n` is scrypt's N, which only tests lower.
+        """`pepper` keys every hash, unless it is empty. `cost_n` is scrypt's N, which only tests lower.
 
-        `earlier_peppers` are the same pepper as release 0.1.0 may have read it. A stored hash says which one it needs.
+        `earlier_peppers` are the same pepper as release 0.1.0 may have read it. A stored hash names the one it needs.
         """
         self._pepper = pepper
         self._peppers = {_pepper_check(each): each for each in (*earlier_peppers, pepper)}
@@ -57,18 +56,18 @@ class PasswordHasher:
         )
         self._lock = threading.Lock()
         self._memory_key = secrets.token_bytes(DIGEST_BYTES)
-        self._right: dict[bytes, None] = {}  # passwords that were right, as `_remembered_as` says
-        self._under_way = 0  # running and waiting
+        self._right: dict[bytes, None] = {}  # The verified passwords, keyed by `_remembered_as`.
+        self._under_way = 0  # Hashes that are running or queued.
         self._unmatched = self._stored(secrets.token_bytes(SALT_BYTES), digest=b"")
 
     @property
     def pepper_check(self) -> bytes:
-        """Return a few bytes that identify the pepper and do not reveal it; b"": there is no pepper."""
+        """Return a few bytes that identify the pepper without revealing it, or b"" without a pepper."""
         return _pepper_check(self._pepper)
 
     @property
     def pepper_checks(self) -> frozenset[bytes]:
-        """Return what identifies the peppers of the hashes that can be compared; b"": hashes without one."""
+        """Return the `pepper_check` values of all hashes that can be verified. b"" stands for no pepper."""
         return frozenset(self._peppers)
 
     def knows_pepper_of(self, stored: PasswordHash) -> bool:
@@ -76,7 +75,7 @@ class PasswordHasher:
         return stored.pepper_check in self._peppers
 
     async def hash(self, password: str, *, deadline_s: float, beside: PasswordHash | None = None) -> PasswordHash:
-        """Return the hash of a password, with a new salt, and with the pepper of the stored hash `beside`.
+        """Hash a password with a new salt, and with the pepper of the stored hash `beside`.
 
         Raises:
             HashingOverloaded: too many passwords wait already.
@@ -90,7 +89,7 @@ class PasswordHasher:
         return replace(wanted, digest=digest)
 
     async def verify(self, password: str, stored: PasswordHash | None, *, deadline_s: float) -> bool:
-        """Return whether this is the stored password. With None the answer takes as long, and is False.
+        """Return whether a password matches the stored hash. With None, return False after the same time.
 
         Raises:
             HashingOverloaded: too many passwords wait already.
@@ -106,11 +105,11 @@ class PasswordHasher:
         return await self._run(partial(self._compare, peppered, asked), deadline_s)
 
     def is_outdated(self, stored: PasswordHash) -> bool:
-        """Return whether a hash costs a thief less than one that is made today."""
+        """Return whether a hash has a lower scrypt cost than new hashes."""
         return stored.scheme == SCHEME and _cost(stored) < _cost(self._unmatched)
 
     def close(self) -> None:
-        """Take no more work, and drop waiting work. Its callers get NotProposed."""
+        """Shut down the pool. Callers whose work is still queued get NotProposed."""
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     def _stored(self, salt: bytes, digest: bytes) -> PasswordHash:
@@ -125,13 +124,13 @@ class PasswordHasher:
         )
 
     def _remembered_as(self, password: bytes, stored: PasswordHash) -> bytes:
-        """Return a name for a password and its hash. A guess can be tested with it only inside this process."""
+        """Return the cache key of a password and its hash. It is keyed with a secret of this process."""
         return hmac.digest(self._memory_key, stored.salt + stored.digest + password, "sha256")
 
     def _compare(self, password: bytes, stored: PasswordHash) -> bool:
-        """Return whether the password is right, and remember that, also if its caller has left. Runs in a thread."""
+        """Verify a password in a hashing thread, and cache a success even if the caller has gone."""
         name = self._remembered_as(password, stored)
-        if name in self._right:  # since this began to wait
+        if name in self._right:  # Another call verified it while this one was queued.
             return True
         is_right = hmac.compare_digest(self._derive_in_full_time(password, stored), stored.digest)
         if is_right:
@@ -142,11 +141,11 @@ class PasswordHasher:
         return is_right
 
     def _derive_in_full_time(self, password: bytes, like: PasswordHash) -> bytes:
-        """Return the digest with the salt and cost of `like`, after the time that today's cost takes."""
+        """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
         digest = _scrypt(password, like)
         today = self._unmatched
         missing = (_cost(today) - _cost(like)) * today.cost_p // _cost(today)
-        if missing > 0:  # scrypt takes time in proportion to p
+        if missing > 0:  # The time of scrypt is proportional to p.
             _scrypt(password, replace(today, cost_p=missing))
         return digest
 
@@ -156,7 +155,7 @@ class PasswordHasher:
         try:
             await asyncio.wait([asyncio.wrap_future(work)], timeout=deadline_s)
         finally:
-            work.cancel()  # gives up the place in the queue if the caller left
+            work.cancel()  # Free the queue slot if the caller has gone.
         if work.cancelled() or not work.done():
             raise NotProposed("the deadline passed before the password was hashed")
         return work.result()
@@ -168,14 +167,14 @@ class PasswordHasher:
             self._under_way += 1
         try:
             work = self._pool.submit(function)
-        except RuntimeError as error:  # closed
+        except RuntimeError as error:  # The pool is shut down.
             self._ended()
             raise NotProposed("the member shuts down") from error
         work.add_done_callback(self._ended)
         return work
 
     def _ended(self, _work: "Future[T] | None" = None) -> None:
-        """Count work that ended. Runs in a hashing thread, or where the work was cancelled."""
+        """Count finished work. This runs in a hashing thread, or in the thread that cancelled the work."""
         with self._lock:
             self._under_way -= 1
 
@@ -190,7 +189,7 @@ def _pepper_check(pepper: bytes) -> bytes:
 
 
 def _cost(like: PasswordHash) -> int:
-    """Return a number that the time of a hash is in proportion to."""
+    """Return a number that is proportional to the time of a hash."""
     return like.cost_n * like.cost_r * like.cost_p
 
 
@@ -202,12 +201,12 @@ def _scrypt(password: bytes, like: PasswordHash) -> bytes:
         n=n,
         r=r,
         p=p,
-        maxmem=128 * r * (n + p + 2) + limits.KIB,  # scrypt needs so much; OpenSSL's default is less
+        maxmem=128 * r * (n + p + 2) + limits.KIB,  # OpenSSL's default is too low for these parameters.
         dklen=len(like.digest) or DIGEST_BYTES,
     )
 
 
 def _lower_priority() -> None:
-    """Let publishes go before logins on a busy machine. Only Linux can lower the priority of one thread."""
+    """Give publishes priority over logins on a busy machine. Only Linux can renice a single thread."""
     if IS_LINUX:
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _HASHING_NICENESS)

@@ -1,6 +1,6 @@
-"""Role documents (wire contract §9): JSON text in, permissions out, or a refusal with the original's text (§6).
+"""Parses and writes JSON role documents (wire contract §9). Errors keep the original Sybline's texts (§6).
 
-Owns the syntax of documents only. `state_machine/accounts/roles.py` decides what a permission means. Pure.
+This module covers only the syntax. `state_machine/accounts/roles.py` decides what a permission means.
 """
 
 import json
@@ -19,7 +19,7 @@ _ALLOW: Final = "allow"
 _DENY: Final = "deny"
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _ACTIONS: Final = {action.value: action for action in Action}
-# Patterns of other products. As a name, such a text would deny nothing that its author meant to deny.
+# Wildcard syntax of other products. Read as a literal name, it would not deny what its author meant to deny.
 _FOREIGN_PATTERN: Final = re.compile(
     r"\*(?!$)"  # a `*` before the end
     r"|[\\^\[|?].*\*$"  # signs of regular expressions and globs before the `*`
@@ -30,7 +30,7 @@ _FOREIGN_PATTERN: Final = re.compile(
 
 
 class BadRoleDocument(Exception):
-    """A document that is refused: the template of the error text, and the values for its `{}`."""
+    """An invalid role document, with the template of the error text and the values for its `{}`."""
 
     def __init__(self, template: str, *values: str | int) -> None:
         super().__init__(template, *values)
@@ -43,8 +43,8 @@ class RoleDocument:
     """The content of a document."""
 
     name: str
-    permissions: tuple[Permission, ...]  # one for each action, in the document's order
-    merged: tuple[Permission, ...] = ()  # those whose action the document names more than once
+    permissions: tuple[Permission, ...]  # One per action, in document order.
+    merged: tuple[Permission, ...] = ()  # Those whose action appears more than once in the document.
 
     @property
     def has_patterns(self) -> bool:
@@ -53,9 +53,9 @@ class RoleDocument:
 
 
 def parse_role_document(raw: str) -> RoleDocument:
-    """Return name and permissions of a role document; other keys at its top are ignored.
+    """Return the name and permissions of a role document. Other top-level keys are ignored.
 
-    An action may be given more than once, as in documents of the original: all its entries count together.
+    An action may appear more than once, as in the original's documents. Its entries are merged.
 
     Raises:
         BadRoleDocument: the text is not a role document.
@@ -83,15 +83,15 @@ def show_permission(permission: Permission) -> str:
 
 
 def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
-    """Return the document of a role. `parse_role_document` judges it, so the same rules hold for both ways in.
+    """Return the document of a role. Callers pass it to `parse_role_document`, so both APIs share one validation.
 
     Raises:
-        BadRoleDocument: an action that has no entity is permitted on one, or a name has a comma.
+        BadRoleDocument: an entity is given for an action that takes none, or a name contains a comma.
     """
     actions: dict[str, list[str]] = {}
     for permission in permissions:
         for entity in (*permission.allow, *permission.deny):
-            if "," in entity:  # it would separate entries: `a,allow:*` is not a name
+            if "," in entity:  # A comma separates entries, so `a,allow:*` would inject a permission.
                 raise BadRoleDocument("invalid entity: {} must not contain ','; give each name by itself", entity)
         entries = actions.setdefault(permission.action, [])
         if _ACTIONS.get(permission.action) not in ADMIN_ACTIONS:
@@ -105,7 +105,7 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
 
 # --- JSON, strictly ---
 class _Object(tuple[tuple[str, Any], ...]):
-    """A JSON object with all its pairs: a key may come more than once."""
+    """A JSON object as a tuple of pairs, which preserves duplicate keys."""
 
     __slots__ = ()
 
@@ -165,11 +165,11 @@ def _parse_permission(field: str, values: Sequence[object]) -> Permission:
             entries.append((_check_verdict(value, action), ANY))
         else:
             entries += [_parse_entry(each, action) for each in value.split(",")]
-    # as keys of a dict: each entity once, in the document's order
+    # The dicts remove duplicates and keep the document order.
     allow = dict.fromkeys(entity for verdict, entity in entries if verdict == _ALLOW)
     deny = dict.fromkeys(entity for verdict, entity in entries if verdict == _DENY)
     if action in ADMIN_ACTIONS and deny:
-        allow = {}  # the state machine takes one verdict for such an action
+        allow = {}  # The state machine accepts only one verdict for such an action.
     return Permission(action=action.value, allow=tuple(allow), deny=tuple(deny))
 
 

@@ -1,9 +1,8 @@
-"""Sessions in Redis: one key for each token, by the hash of the token. Redis deletes a key when its time has come.
+"""Stores sessions in Redis, with one expiring key per token hash.
 
-Every command names one key, so a Redis Cluster needs no common slot. The package `redis` finds the server that takes
-writes, reconnects and retries; this module bounds how long that may take, and starts over from the configured addresses
-when that is not enough. The end of a session is in the log, not here (ADR-0011), because Redis may lose the latest
-writes.
+Every command uses a single key, so Redis Cluster needs no common slot. The `redis` package finds the primary,
+reconnects and retries. This module bounds how long that takes, and starts over from the configured addresses if it is
+not enough. Revocations are stored in the log instead (ADR-0011), because Redis may lose its latest writes.
 """
 
 import asyncio
@@ -25,31 +24,31 @@ from redis.exceptions import ReadOnlyError, RedisClusterException, RedisError, R
 log = structlog.get_logger(__name__)
 
 Answer = TypeVar("Answer")
-ANSWER_S: Final = 2.0  # for one command, with all repeats
+ANSWER_S: Final = 2.0  # The timeout of one command, including retries.
 _SOCKET_S: Final = 0.8
 _RETRIES: Final = 3
-_AWAY_S: Final = 0.5  # after a failure, no command tries again for so long: calls must not wait one after the other
+_AWAY_S: Final = 0.5  # After a failure, commands fail fast for this long instead of timing out one by one.
 _CONNECTIONS_MAX: Final = 32
-_PROBE_MS: Final = 10_000  # lifetime of a health check's key, in case the check cannot delete it
-_PROBE_KEYS_MAX: Final = 1_000  # keys to try in search of one for each primary of a Redis Cluster
-_ERRORS: Final = (RedisError, RedisClusterException, OSError)  # a TimeoutError is an OSError
+_PROBE_MS: Final = 10_000  # The TTL of a health check's key, in case the check cannot delete it.
+_PROBE_KEYS_MAX: Final = 1_000  # How many keys to try to find one for each primary of a Redis Cluster.
+_ERRORS: Final = (RedisError, RedisClusterException, OSError)  # TimeoutError is an OSError.
 
 
 class StoreUnreachable(Exception):
-    """Redis did not carry out a command. It may have got it."""
+    """Redis did not confirm a command. It may still have executed it."""
 
 
 class StoredSession(msgspec.Struct, frozen=True, array_like=True):
-    """One token. Programs of later versions may add fields at the end."""
+    """The record of one token. Later versions may append fields."""
 
-    token_hash: bytes  # as in the key
+    token_hash: bytes  # The same hash as in the key.
     user: str
-    random: bytes  # of the consumer id; all tokens of a session have the same
-    began_ms: int  # log time of the session's first login, in the cluster that checked the password
-    cluster: str  # this cluster's name
-    ends_ms: int  # log time at which the token ends
-    earlier: bytes = b""  # hash of the token that was shown to get this one (S-6)
-    later: bytes = b""  # hash of the token that a client got for this one
+    random: bytes  # The random part of the consumer id, shared by all tokens of a session.
+    began_ms: int  # The log time of the session's first login, in the cluster that verified the password.
+    cluster: str  # The id of that cluster.
+    ends_ms: int  # The log time at which the token expires.
+    earlier: bytes = b""  # The hash of the token that this one resumed (S-6).
+    later: bytes = b""  # The hash of the token that resumed this one.
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ class StoreOptions:
 
     mode: Literal["single", "sentinel", "cluster"]
     addresses: tuple[tuple[str, int], ...]
-    realm: str  # clusters with the same realm accept each other's sessions
+    realm: str  # Clusters with the same realm accept each other's sessions.
     database: int = 0
     username: str = ""
     password: str = field(default="", repr=False)
@@ -66,7 +65,7 @@ class StoreOptions:
     sentinel_username: str = ""
     sentinel_password: str = field(default="", repr=False)
     has_tls: bool = False
-    ca: str = ""  # PEM; "": the CAs of the system alone
+    ca: str = ""  # PEM. If empty, only the system's CAs are trusted.
     cert_file: Path | None = None
     key_file: Path | None = None
 
@@ -93,24 +92,25 @@ class SessionStore:
     """Reads and writes the tokens of one realm."""
 
     def __init__(self, options: StoreOptions, tls: ssl.SSLContext | None = None) -> None:
-        """Connects with the first command, so a member starts without Redis.
+        """Connect lazily, so that a member can start without Redis.
 
-        `tls`: the result of `tls_context`, if the caller has it already.
+        `tls` is the result of `tls_context`, if the caller already has it.
         """
         self._prefix = f"{options.realm}:session:"
         self._options = options
         self._tls = tls or tls_context(options)
         self._redis, self._sentinels = _connect(options, self._tls)
-        self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)  # without it, the client refuses further commands
-        self._running: set[asyncio.Future[None]] = set()  # one for each command, done when the command ends
+        # The client fails, instead of waiting, when its pool is exhausted.
+        self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)
+        self._running: set[asyncio.Future[None]] = set()  # One per command, done when the command ends.
         self._away_until_s = 0.0
-        self.trouble = ""  # the last error since a health check passed; "": there was none
+        self.trouble = ""  # The last error since a health check passed, or "".
 
     async def get(self, token_hash: bytes) -> StoredSession | None:
-        """Return the session of a token; None: there is no such token.
+        """Return the session of a token, or None if the token does not exist.
 
         Raises:
-            StoreUnreachable: Redis gave no answer.
+            StoreUnreachable: Redis did not respond.
         """
         raw = await self._ask(lambda: self._redis.get(self._key(token_hash)))
         if raw is None:
@@ -120,16 +120,16 @@ class SessionStore:
         except msgspec.DecodeError:
             log.exception("session_not_readable", advice="another program seems to write to this realm")
             return None
-        if session.token_hash != token_hash:  # a token must never open the session of another one
+        if session.token_hash != token_hash:  # A token must never open another token's session.
             log.error("session_of_another_token", advice="do not copy keys of Redis; otherwise report this")
             raise StoreUnreachable("it answered with the session of another token")
         return session
 
     async def put(self, session: StoredSession, *, keep_ms: int, only_existing: bool = False) -> bool:
-        """Store a token for some time. Return whether it is stored: `only_existing` never adds one.
+        """Store a token for `keep_ms`, and return whether it was stored. `only_existing` never creates a key.
 
         Raises:
-            StoreUnreachable: Redis gave no answer.
+            StoreUnreachable: Redis did not respond.
         """
         raw = msgspec.msgpack.encode(session)
         key = self._key(session.token_hash)
@@ -139,7 +139,7 @@ class SessionStore:
         """Delete a token.
 
         Raises:
-            StoreUnreachable: Redis gave no answer.
+            StoreUnreachable: Redis did not respond.
         """
         await self._ask(lambda: self._redis.delete(self._key(token_hash)))
 
@@ -211,7 +211,7 @@ class SessionStore:
         self._away_until_s = 0.0
         try:
             if self._running:
-                await asyncio.wait(self._running)  # each has a timeout
+                await asyncio.wait(self._running)  # Each has a timeout.
         finally:
             await _close(old)
 
@@ -229,7 +229,7 @@ class SessionStore:
         try:
             return await self._try(command)
         except StoreUnreachable as error:
-            if not isinstance(error.__cause__, ResponseError):  # a rejected write must not stop the reads
+            if not isinstance(error.__cause__, ResponseError):  # A rejected write must not stop the reads.
                 self._away_until_s = now_s() + _AWAY_S
             raise
 
@@ -250,10 +250,10 @@ class SessionStore:
 
 
 class _Sentinels(Sentinel):
-    """Asks for the master once at a time.
+    """Serializes master discovery.
 
-    The package moves the Sentinel that answered to the front of its list. If several ask at once while one is dead,
-    others vanish from the list, and are never asked again.
+    The package moves the Sentinel that responded to the front of its list. If discoveries run concurrently while one
+    Sentinel is down, others are dropped from the list and never asked again.
     """
 
     def __init__(self, addresses: Iterable[tuple[str, int]], **options: Any) -> None:
@@ -266,7 +266,7 @@ class _Sentinels(Sentinel):
 
 
 def _describe(error: Exception) -> str:
-    # Redis 5 does not know HELLO, and repeats its arguments in the error. One of them is the password.
+    # Redis 5 does not know HELLO, and echoes its arguments in the error. One of them is the password.
     text = str(error).partition(", with args beginning with")[0]
     return text or f"no answer within {ANSWER_S:g} s"
 
@@ -277,7 +277,7 @@ async def _close(clients: Iterable[Any]) -> None:
 
 
 def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, list[Any]]:
-    """Return the client that takes commands, and those of the Sentinels. The clients have no base class in common."""
+    """Return the client for commands, and the clients of the Sentinels. They have no common base class."""
     transport: dict[str, Any] = {"socket_timeout": _SOCKET_S, "socket_connect_timeout": _SOCKET_S}
     if tls is not None:
         transport["ssl"] = True
@@ -301,7 +301,7 @@ def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, li
         sentinel_own = {
             "username": options.sentinel_username or None,
             "password": options.sentinel_password or None,
-            "retry": Retry(NoBackoff(), 0),  # ask the next Sentinel instead, because ANSWER_S is short
+            "retry": Retry(NoBackoff(), 0),  # Try the next Sentinel instead, because ANSWER_S is short.
             **transport,
         }
         sentinel: Any = _Sentinels(options.addresses, sentinel_kwargs=sentinel_own)

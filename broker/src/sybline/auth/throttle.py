@@ -1,10 +1,10 @@
-"""Slows down the guessing of passwords: after FAILED_LOGINS_PER_MINUTE failures the next logins wait longer and longer.
+"""Throttles password guessing with exponential backoff after FAILED_LOGINS_PER_MINUTE failures.
 
-Failures are counted for each pair of user and source address. The same wrong password again does not count again: it is
-no new guess, and otherwise programs that go on with an old password would lock out the right one (wire contract §5).
+Failures are counted per user and source address. A repeated wrong password counts once: it is not a new guess, and
+clients that keep retrying an old password would otherwise lock out the correct one (wire contract §5).
 
-Owns the failures that this member has seen. Nothing here is replicated. The table holds FAILED_LOGIN_TABLE_MAX pairs,
-and forgets the pair whose last failure is the oldest.
+The table is local to this member and is not replicated. It holds FAILED_LOGIN_TABLE_MAX pairs, and evicts the pair
+whose last failure is the oldest.
 """
 
 import hashlib
@@ -26,10 +26,10 @@ class _Failures:
     __slots__ = ("blocked_until_s", "known", "times_s", "wait_s")
 
     def __init__(self) -> None:
-        self.times_s: list[float] = []  # of the latest failures, at most FAILED_LOGINS_PER_MINUTE
-        self.wait_s = 0.0  # the last back-off; 0: none
+        self.times_s: list[float] = []  # The times of the last FAILED_LOGINS_PER_MINUTE failures.
+        self.wait_s = 0.0  # The last backoff, or 0.
         self.blocked_until_s = 0.0
-        self.known: list[bytes] = []  # digests of wrong passwords, the latest last
+        self.known: list[bytes] = []  # Digests of wrong passwords, the most recent last.
 
     def is_new(self, digests: Sequence[bytes]) -> bool:
         """Remember these wrong passwords, and return whether one of them is new."""
@@ -39,7 +39,7 @@ class _Failures:
         return is_new
 
     def add(self, now_s: float) -> None:
-        """Count a failure. The one that reaches the limit starts a wait, and each within a minute doubles it."""
+        """Count a failure. Reaching the limit starts a backoff, and each further failure within a minute doubles it."""
         if self.wait_s and now_s - self.blocked_until_s >= _MINUTE_S:
             self.wait_s = 0.0
         recent = [each for each in self.times_s if now_s - each < _MINUTE_S]
@@ -51,7 +51,7 @@ class _Failures:
 
 
 class LoginThrottle:
-    """Ask `retry_after_s` before a password is checked, and report the result with `failed` or `succeeded`."""
+    """Call `retry_after_s` before verifying a password, and report the result with `failed` or `succeeded`."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -70,7 +70,7 @@ class LoginThrottle:
         return max(0.0, failures.blocked_until_s - self._clock.monotonic_s())
 
     def knows(self, user: str, source: str, password: str) -> bool:
-        """Return whether this password was wrong lately, so that it need not be checked again."""
+        """Return whether this password failed recently, so that it need not be verified again."""
         failures = self._table.get((user, source))
         return failures is not None and self._digest(password) in failures.known
 

@@ -1,7 +1,6 @@
-"""The random values of a session: its token, and its consumer identity.
+"""Generates session tokens and consumer ids from the system's cryptographic random source.
 
-They come from the system's cryptographic source of random numbers. Only hashes of tokens are stored. A token itself is
-never stored and never logged.
+Only the hash of a token is stored. The token itself is never stored or logged.
 """
 
 import hashlib
@@ -20,15 +19,15 @@ def new_token() -> str:
 
 
 def is_like_token(text: str) -> bool:
-    """Return whether `new_token` may have returned this text."""
+    """Return whether a text has the format of a token."""
     return _TOKEN.fullmatch(text) is not None
 
 
 def hash_token(token: str) -> bytes:
-    """Return the SHA-256 of a token, which the log has in its place. A token of 122 random bits needs no slow hash."""
+    """Return the SHA-256 that is stored in place of a token. With 122 random bits, a token needs no slow hash."""
     return hashlib.sha256(token.encode()).digest()
 
 
 def new_consumer() -> bytes:
-    """Return a new consumer identity: CONSUMER_BYTES random bytes, never sent to clients."""
+    """Return a new random consumer id of CONSUMER_BYTES bytes."""
     return secrets.token_bytes(CONSUMER_BYTES)

@@ -1,7 +1,7 @@
-"""The pages of the HTTP port: whether the member is alive, whether it is ready, and its metrics. `rest` adds an API.
+"""The liveness, readiness and metrics endpoints of the HTTP port. The package `rest` adds the API routes.
 
-They change nothing and need no login. Every other path or method gets 404 or 405 with the error body of the wire
-contract, `{"message": "<text>"}`. Answers are built on the loop, because only the loop may read the member's state.
+These endpoints are read-only and need no login. Any other path or method gets 404 or 405 with the error body of the
+wire contract, `{"message": "<text>"}`. Responses are built on the event loop, because only it may read member state.
 """
 
 import asyncio
@@ -24,12 +24,12 @@ from sybline.http.server import has_certificate
 from sybline.telemetry.exposition import CONTENT_TYPE
 from sybline.telemetry.metrics import Metrics
 
-UNMATCHED: Final = "unmatched"  # stands for every path without a route, in metrics
+UNMATCHED: Final = "unmatched"  # The metrics label of every path without a route.
 _READY_POLL_S: Final = 0.1
 _FRESH: Final = {"cache-control": "no-store"}
-_LONG_S: Final = 0.005  # a page of metrics that takes at least this long to build is kept …
-_RESTS: Final = 9  # … for this many times the time that it took …
-_OLD_S: Final = 5.0  # … but no longer than this
+_LONG_S: Final = 0.005  # A metrics page that takes at least this long to render is cached.
+_RESTS: Final = 9  # It is cached for this multiple of its rendering time.
+_OLD_S: Final = 5.0  # It is never cached for longer than this.
 
 
 class Health(Protocol):
@@ -51,10 +51,10 @@ def build_app(
     more: Sequence[BaseRoute] = (),
     error_handlers: Mapping[Any, ExceptionHandler] = MappingProxyType({}),
 ) -> Starlette:
-    """Return the application for GET and HEAD of /livez, /readyz and /metrics, and for `more` routes with their errors.
+    """Return the application that serves /livez, /readyz and /metrics, and the `more` routes.
 
-    `metrics_need_certificate`: show metrics only over connections with a verified client certificate. Health is for
-    probes, which have none. `serves_metrics` is False for the REST port, which keeps health for load balancers.
+    `metrics_need_certificate` requires a verified client certificate for /metrics only, because probes have none.
+    `serves_metrics` is False for the REST port, which keeps the health endpoints for load balancers.
     """
 
     async def livez(request: Request) -> Response:
@@ -87,10 +87,10 @@ def build_app(
 
 
 async def _wait_until_ready(health: Health) -> None:
-    """Return when the member is ready, or after HTTP_READY_S.
+    """Wait until the member is ready, for at most HTTP_READY_S.
 
-    So a startup probe succeeds when the member serves. A probe that fails earlier would leave a Warning at every start.
-    A member without a quorum is alive and must not be restarted, so the wait ends even if it is not ready.
+    This lets a startup probe succeed on its first try; a failed probe would leave a Warning event at every start. A
+    member without a quorum is alive and must not be restarted, so the wait also ends if it is not ready.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(limits.HTTP_READY_S):
@@ -101,7 +101,7 @@ async def _wait_until_ready(health: Health) -> None:
 
 
 class _Page:
-    """The metrics as text. Thousands of queues take long to write, so requests at about the same time share a page."""
+    """Caches the rendered metrics briefly, because rendering thousands of queues is slow."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
@@ -134,7 +134,7 @@ async def _failed(_request: Request, _error: Exception) -> Response:
 
 
 class _Counted:
-    """Counts every request with its route, status and time."""
+    """ASGI middleware that records the route, status and duration of every request."""
 
     def __init__(self, app: ASGIApp, *, metrics: Metrics) -> None:
         self._app = app
@@ -142,7 +142,7 @@ class _Counted:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         method = scope["method"]
-        status = 500  # unless an answer begins
+        status = 500  # Stays 500 if no response is started.
 
         async def send_noted(message: Message) -> None:
             nonlocal status

@@ -1,12 +1,12 @@
-"""An HTTP listener: uvicorn's protocol inside the running loop, on connections that this module accepts.
+"""An HTTP listener that runs uvicorn's protocol on connections that it accepts itself.
 
-uvicorn's own listener does not bound open sockets or TLS handshakes, never closes a connection that sends nothing, and
-cannot reload certificates. So this module accepts the connections and calls the steps of uvicorn's `serve`, which are
-no public API: `pyproject.toml` allows only versions that were tested.
+uvicorn's own listener does not bound open sockets or TLS handshakes, never closes a silent connection, and cannot
+reload certificates. So this module accepts the connections and calls the steps of uvicorn's `serve`. Those are not
+public API, so `pyproject.toml` allows only tested versions.
 
-A listener has `capacity` slots for clients, and a connection with a slot is never closed in favour of another one.
-Further connections are overflow: they can still get a probe answered, or a 503. Their number is bounded by closing the
-oldest, because a healthy member whose probes get no response is killed.
+A listener has `capacity` client slots, and a connection with a slot is never evicted. Further connections are overflow,
+and can still get a probe response or a 503. The overflow is bounded by closing its oldest connection, because a healthy
+member is killed if its probes get no response.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ _TAKE_SLOT: Final = "take_slot"
 
 
 def has_certificate(request: Request) -> bool:
-    """Return whether the client of a request has shown a valid certificate."""
+    """Return whether the client presented a valid certificate."""
     return getattr(request.state, _PROVED, False)
 
 
@@ -47,9 +47,9 @@ def take_slot(request: Request) -> bool:
 
 
 class _Connection(H11Protocol):
-    """A connection from the moment when it is accepted."""
+    """An accepted connection, including one that is still in its TLS handshake."""
 
-    opening: "asyncio.Task[None]"  # attaches the socket, and performs the TLS handshake
+    opening: "asyncio.Task[None]"  # Attaches the socket and performs the TLS handshake.
 
     def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_Slots") -> None:
         super().__init__(config, state, {_TAKE_SLOT: partial(slots.take, self)})
@@ -66,7 +66,7 @@ class _Connection(H11Protocol):
     def release(self) -> None:
         """Stop counting this connection."""
         self._slots.release(self)
-        self.app_state.pop(_TAKE_SLOT, None)  # a reference cycle, which would keep the buffers in memory
+        self.app_state.pop(_TAKE_SLOT, None)  # Break a reference cycle that would keep the buffers in memory.
 
     def abort(self) -> None:
         """Close the connection at once."""
@@ -79,7 +79,7 @@ class _Connection(H11Protocol):
         """Return whether the client has to send the rest of a request, or to read a response."""
         if self.transport.is_closing() or self.transport.get_write_buffer_size():
             return True
-        if self.timeout_keep_alive_task is not None:  # idle between two requests, which has a timeout of its own
+        if self.timeout_keep_alive_task is not None:  # It is idle between requests, which has its own timeout.
             return False
         return self.cycle is None or self.cycle.more_body or self.cycle.response_started
 
@@ -91,11 +91,11 @@ class _Slots:
         self._capacity = capacity
         self._now_s = asyncio.get_running_loop().time
         self._taken: set[_Connection] = set()
-        self._overflow: dict[_Connection, float] = {}  # with the time of arrival, the oldest first
+        self._overflow: dict[_Connection, float] = {}  # With the arrival time, oldest first.
         self._next_log_s = 0.0
 
     def has_room(self) -> bool:
-        """Return whether to accept a connection now. In a burst, it waits until the overflow has had its responses."""
+        """Return whether to accept a connection now. In a burst, the overflow first gets time to be served."""
         if len(self._taken) < self._capacity or len(self._overflow) < limits.HTTP_CONNECTIONS_MAX:
             return True
         return self._now_s() - next(iter(self._overflow.values())) >= limits.HTTP_OVERFLOW_S_MIN
@@ -121,7 +121,7 @@ class _Slots:
         return connection in self._taken
 
     def release(self, connection: _Connection) -> None:
-        """Forget a connection; may be called again."""
+        """Stop tracking a connection. This is idempotent."""
         self._taken.discard(connection)
         self._overflow.pop(connection, None)
 
@@ -175,7 +175,7 @@ class HttpServer:
         self._housekeeping: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        """Return once requests are answered.
+        """Start listening and serving requests.
 
         Raises:
             OSError: the port cannot be used. The text names it.
@@ -184,7 +184,7 @@ class HttpServer:
         self.port = listener.getsockname()[1]
         self._config.load()
         self._server.lifespan = self._config.lifespan_class(self._config)
-        await self._server.startup([])  # without a socket
+        await self._server.startup([])  # uvicorn gets no listening socket.
         slots = _Slots(self._capacity)
         self._acceptor = Acceptor(
             listener, accepted=partial(self._accepted, slots), failed=self._accept_failed, has_room=slots.has_room
@@ -200,7 +200,7 @@ class HttpServer:
             self._acceptor.close()
 
     async def stop(self) -> None:
-        """Close the listener, let answers under way end within HTTP_STOP_S, and close the connections."""
+        """Close the listener, give responses in flight HTTP_STOP_S to finish, and close the connections."""
         if self._acceptor is None:
             return
         self._acceptor.close()
@@ -212,10 +212,10 @@ class HttpServer:
         await self._server.shutdown()
 
     async def _end_openings(self) -> None:
-        """Wait until accepted sockets have become connections, which the server then closes. Cut off the slow ones.
+        """Wait until accepted sockets have become connections, which the server then closes. Cancel the slow ones.
 
-        The others must not be cut off: uvloop does not tell the protocol when a connection is cut off while it opens,
-        so the server would wait for it.
+        The others must not be cancelled: uvloop does not notify the protocol of a connection that is cancelled while it
+        opens, so the server would wait for it.
         """
         if not self._openings:
             return
@@ -242,11 +242,11 @@ class HttpServer:
                 ssl=None if tls is None else tls(),
                 ssl_handshake_timeout=None if tls is None else limits.HTTP_TLS_S,
             )
-        except OSError as error:  # the client has gone, or does not speak TLS
+        except OSError as error:  # The client has gone, or does not speak TLS.
             log.debug("http_connection_failed", error=repr(error))
             connection.release()
             accepted.close()
-        except asyncio.CancelledError:  # uvloop does not tell the connection
+        except asyncio.CancelledError:  # uvloop does not notify the connection.
             if connection.transport is not None:
                 connection.transport.abort()
             self._server.server_state.connections.discard(connection)
@@ -254,17 +254,17 @@ class HttpServer:
 
     def _opened_or_not(self, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
         self._openings.discard(opening)
-        if opening.cancelled():  # perhaps before its first step
+        if opening.cancelled():  # It may have been cancelled before it started.
             accepted.close()
 
     def _accept_failed(self, error: OSError) -> None:
         log.warning("http_accept_failed", error=str(error))
 
     async def _close_stuck(self) -> None:
-        """Close connections whose client has neither finished a request nor taken an answer for long.
+        """Close connections whose client has stalled while sending a request or reading a response.
 
-        uvicorn would wait for ever. A request that the member still works on, such as a fetch that waits for a message,
-        has a deadline of its own.
+        uvicorn would wait forever. A request that the member is still serving, such as a long poll, has its own
+        deadline.
         """
         seen: Mapping[H11Protocol, object] = {}
         while True:
@@ -272,7 +272,7 @@ class HttpServer:
             seen = self._close_unchanged(seen)
 
     def _close_unchanged(self, seen: Mapping[H11Protocol, object]) -> Mapping[H11Protocol, object]:
-        """Close connections that wait for their client since the last look, which saw `seen`. Return what waits now."""
+        """Close the connections that have stalled since the previous check, `seen`. Return those waiting now."""
         waiting: dict[H11Protocol, object] = {
             each: each.cycle
             for each in self._server.server_state.connections

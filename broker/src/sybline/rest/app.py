@@ -1,7 +1,7 @@
-"""The REST API, `/api/v1`: every call of the gRPC API, and the routes of the original Sybline.
+"""The REST API under `/api/v1`: every unary gRPC method, and the routes of the original Sybline.
 
-`POST /api/v1/Queues/ListQueues` with the request as JSON calls the method of that name. So each method is defined once,
-with its rights, limits and errors. `original.py` has the routes that programs and the web console of the original know.
+`POST /api/v1/Queues/ListQueues` with a JSON request calls the gRPC method of that name, so each method's permissions,
+limits and errors are defined once. `original.py` has the routes that the original's clients and web console use.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -34,10 +34,10 @@ from sybline.rest.original_openapi import describe_original
 from sybline.rest.try_page import page_routes
 
 PREFIX: Final = "/api/v1"
-# Returns OpenAPI paths for a prefix, and adds what they refer to to the schemas.
+# Returns the OpenAPI paths for a prefix, and adds the schemas that they refer to.
 Describe: TypeAlias = Callable[[str, dict[str, Any]], dict[str, Any]]
-_OPEN: Final = ("Login", "IsLeaderNode")  # need no session
-_CORS_S: Final = 600  # how long a browser remembers that it may call
+_OPEN: Final = ("Login", "IsLeaderNode")  # These methods need no session.
+_CORS_S: Final = 600  # How long a browser may cache a preflight response.
 
 
 class RestApi:
@@ -56,13 +56,13 @@ class RestApi:
         """Build the routes. They respond with 503 until `requests.open()` is called.
 
         Args:
-            answering: Carries out a method of the API.
-            origins: The pages that browsers allow to call the routes; `*` is any.
-            needs_certificate: Only connections with a verified client certificate may call. gRPC rejects the others in
-                the handshake, but probes use the HTTP port, too.
-            request_bytes_max: The largest request of gRPC.
-            more: Returns the routes of packages that use this one.
-            describe_more: Returns their OpenAPI paths.
+            answering: Executes an API method.
+            origins: The allowed CORS origins; `*` allows any.
+            needs_certificate: Require a verified client certificate. gRPC enforces this in the handshake, but the HTTP
+                port cannot, because probes use it too.
+            request_bytes_max: The maximum size of a gRPC request.
+            more: Returns additional routes from higher-level packages.
+            describe_more: Returns the OpenAPI paths of those routes.
         """
 
         async def answer(path: str, context: HttpCall) -> bytes | CallError:

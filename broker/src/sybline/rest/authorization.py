@@ -10,7 +10,7 @@ from sybline.auth.tokens import is_like_token
 
 
 class Unauthorised(Exception):
-    """The request does not show in a known way which session it belongs to. The texts are the original's."""
+    """The `Authorization` header is missing or malformed. The messages match the original Sybline's."""
 
 
 @dataclass(frozen=True, slots=True)

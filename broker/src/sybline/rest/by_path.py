@@ -1,6 +1,6 @@
-"""Routes that name the queue, the user or the role in their path, as `DELETE /queue/orders`.
+"""Resource-style routes that name a queue, user or role in the path, such as `DELETE /queue/orders`.
 
-Each stands for a method of the API: what the path does not say is in the JSON object, and the answer is the method's.
+Each maps to an API method. The remaining request fields come from the JSON body, and the response is the method's.
 """
 
 import re
@@ -21,7 +21,7 @@ from sybline.rest.operations import Operation, build_routes
 
 
 class PathRoute(NamedTuple):
-    """A route. The parameters of its path are fields of the method's request."""
+    """A route whose path parameters are fields of the method's request."""
 
     method: str
     path: str
@@ -32,7 +32,7 @@ PATH_ROUTES: Final = (
     PathRoute("GET", "/info/queues/{name}", "Queues.GetQueue"),
     PathRoute("POST", "/queue/{name}/purge", "Queues.PurgeQueue"),
     PathRoute("POST", "/queue/{name}/redrive", "Queues.RedriveMessages"),
-    PathRoute("DELETE", "/queue/{name}", "Queues.DeleteQueue"),  # after those that begin so
+    PathRoute("DELETE", "/queue/{name}", "Queues.DeleteQueue"),  # Must follow the longer paths with this prefix.
     PathRoute("PUT", "/routing/{routing_key}/{name}", "Queues.BindQueue"),
     PathRoute("DELETE", "/routing/{routing_key}/{name}", "Queues.UnbindQueue"),
     PathRoute("PUT", "/accounts/password", "Messages.ChangePassword"),
@@ -46,10 +46,10 @@ _PARAMETER: Final = re.compile(r"{(\w+)}")
 
 
 def path_routes(answering: Answering, prefix: str) -> Iterator[Route]:
-    """Yield the routes. `prefix` is what their paths have in front of them."""
+    """Yield the routes, which will be mounted under `prefix`."""
     paths: dict[str, dict[str, Operation]] = {}
     for each in PATH_ROUTES:
-        # Starlette decodes a path before it looks for a route, but names may contain `/`, which is %2F until then.
+        # Starlette decodes a path before routing it. Names may contain `/` as %2F, so match the raw path.
         raw_path = re.compile(re.escape(prefix) + _PARAMETER.sub(r"(?P<\1>[^/]+)", each.path) + "/?")
         path = each.path if "{username}" in each.path else _PARAMETER.sub(r"{\1:path}", each.path)
         serve = partial(_serve, answering, each, raw_path)
@@ -73,7 +73,7 @@ async def _serve(answering: Answering, route: PathRoute, raw_path: re.Pattern[st
 
 
 def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
-    """Return the OpenAPI paths. What they refer to is added to the schemas."""
+    """Return the OpenAPI paths, and add the schemas that they refer to."""
     paths: dict[str, Any] = {}
     for each in PATH_ROUTES:
         method = find_method(*each.call.split("."))
@@ -96,7 +96,7 @@ def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]
 
 
 def _describe_body(route: PathRoute, message: Any, in_path: list[str], schemas: dict[str, Any]) -> dict[str, Any]:
-    """Return the schema of what the path does not say; nothing, if it says all."""
+    """Return the schema of the fields that are not in the path, or nothing if there are none."""
     describe_message(message.DESCRIPTOR, schemas)
     whole = schemas[message.DESCRIPTOR.full_name]
     fields = {name: schema for name, schema in whole["properties"].items() if name not in in_path}

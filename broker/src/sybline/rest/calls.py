@@ -1,7 +1,7 @@
-"""One HTTP request as a call of the API: the same checks, limits and errors as by gRPC.
+"""Adapts an HTTP request to an API call, so that REST has the same checks, limits and errors as gRPC.
 
-`HttpCall` is what the API sees of a request: headers, deadline, body. The body is read only when the API asks for it,
-which it does after it has checked the token.
+`HttpCall` exposes the headers, the deadline and the body. The body is read lazily, after the API has authenticated the
+caller.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
 from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
 
-Build = Callable[[bytes], bytes]  # the body of the request in, the encoded request of the method out
+Build = Callable[[bytes], bytes]  # Converts an HTTP body to an encoded protobuf request.
 STATUSES: Final = {
     "INVALID_ARGUMENT": 400,
     "UNAUTHENTICATED": 401,
@@ -36,9 +36,9 @@ STATUSES: Final = {
 }
 _NOT_JSON: Final = "NOT_JSON"
 _STATUSES_OF_REASONS: Final = {"DISK_FULL": 507, _NOT_JSON: 415}
-_BEFORE_JSON: Final = b"\xef\xbb\xbf \t\r\n"  # a byte order mark, white space
+_BEFORE_JSON: Final = b"\xef\xbb\xbf \t\r\n"  # A byte order mark and whitespace.
 _TOO_LARGE_STATUS: Final = 413
-_ESCAPE_BYTES: Final = len(r"\u0000")  # the most that JSON needs for one byte of text
+_ESCAPE_BYTES: Final = len(r"\u0000")  # The longest JSON encoding of one byte of text.
 _FETCH: Final = "/MQ.MQEndpoints/GetMessages"
 SERVICES: Final = {
     "Messages": mq_pb2.DESCRIPTOR.services_by_name["MQEndpoints"],
@@ -49,7 +49,7 @@ SERVICES: Final = {
 
 
 class ApiMethod(NamedTuple):
-    """A method of gRPC."""
+    """A gRPC method with its request and response types."""
 
     path: str
     request: type[Message]
@@ -64,25 +64,25 @@ def find_method(service: str, name: str) -> ApiMethod:
 
 
 class Answering(Protocol):
-    """Carries out the call of a method. `ApiServer.answer` implements it."""
+    """Executes an API method. `ApiServer.dispatch` implements it."""
 
     async def __call__(self, path: str, context: Any) -> bytes | CallError: ...
 
 
 class HttpCall(HttpContext):
-    """A request with the methods of gRPC's context that the API uses."""
+    """An HTTP request that implements the part of gRPC's servicer context that the API uses."""
 
-    request_bytes_max = limits.MESSAGE_BYTES_MAX  # as `read_body` takes it
+    request_bytes_max = limits.MESSAGE_BYTES_MAX  # Passed to `read_body`.
 
     def __init__(self, request: Request, asked: bytes | Build, *, needs_session: bool = True) -> None:
-        """`asked`: the encoded request, or a function that makes it from the body.
+        """`asked` is the encoded request, or a function that builds it from the body.
 
         Raises:
-            Unauthorised: The method needs a session, and the request shows none.
+            Unauthorised: The method needs a session, and the `Authorization` header is missing or malformed.
         """
         shown = read_authorization(request) if needs_session else Authorization()
         super().__init__(shown.password)
-        self.sent: Mapping[str, str] = {}  # headers before the answer: the token of a login
+        self.sent: Mapping[str, str] = {}  # The initial metadata, which carries the token of a login.
         self.request = request
         self._asked = asked
         self._needs_session = needs_session
@@ -92,10 +92,10 @@ class HttpCall(HttpContext):
         self._was_read = asyncio.Event()
 
     async def answer(self, answering: Answering, path: str) -> bytes:
-        """Return the answer of the method.
+        """Execute the method and return its encoded response.
 
         Raises:
-            CallError: it was refused.
+            CallError: The call failed.
         """
         try:
             answer = await (self._fetch(answering) if path == _FETCH else answering(path, self))
@@ -107,7 +107,7 @@ class HttpCall(HttpContext):
         return answer
 
     async def _fetch(self, answering: Answering) -> bytes | CallError:
-        """Carry out a fetch, and cancel it when its caller hangs up (L-2). Other calls finish without their caller."""
+        """Execute a fetch, and cancel it if the client disconnects (L-2). Other calls always run to completion."""
         try:
             async with asyncio.timeout(None) as scope:
                 watching = asyncio.create_task(self._cancel_at_hang_up(scope))
@@ -117,7 +117,7 @@ class HttpCall(HttpContext):
                     watching.cancel()
         except TimeoutError:
             answer = _hung_up()
-        # The caller may have left just now. Nothing waits between this check and the writing of the response.
+        # The client may have just disconnected. Nothing is awaited between this check and writing the response.
         if self.on_undelivered and await self.request.is_disconnected():
             for requeue in self.on_undelivered:
                 requeue()
@@ -125,12 +125,12 @@ class HttpCall(HttpContext):
         return answer
 
     async def _cancel_at_hang_up(self, scope: asyncio.Timeout) -> None:
-        await self._was_read.wait()  # the body arrives through the same `receive`
+        await self._was_read.wait()  # The body arrives through the same `receive`.
         while (await self.request.receive())["type"] != "http.disconnect":
             pass
         scope.reschedule(0)
 
-    # --- what the API uses ---
+    # --- the servicer context ---
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
         return self._metadata
 
@@ -159,12 +159,12 @@ class HttpCall(HttpContext):
 
 
 def _hung_up() -> CallError:
-    """Return the error of a request whose caller has left. Only the metrics see it."""
+    """Return the error for a disconnected client. It appears only in the metrics."""
     return refuse("CANCELLED", "the caller closed the connection", reason="CANCELLED")
 
 
 def _check_media_type(media_type: str, body: bytes) -> None:
-    """Refuse a form, XML and the like. JSON may have any type, because `curl -d` calls it a form."""
+    """Reject forms, XML and the like. JSON is accepted under any media type, because `curl -d` labels it a form."""
     kind = media_type.partition(";")[0].strip().lower()
     may_be_json = not kind or kind.endswith("json") or body.lstrip(_BEFORE_JSON)[:1] in (b"", b"{")
     if not may_be_json:
@@ -175,8 +175,8 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
     """Return the body of a request.
 
     Raises:
-        CallError: It is larger than the largest request of gRPC, `request_bytes_max`, as base64. A JSON escape counts
-            as one byte. Or the caller has left.
+        CallError: The client disconnected, or the body exceeds the base64 size of `request_bytes_max`. A JSON escape
+            counts as one byte.
     """
     json_bytes_max = request_bytes_max * 4 // 3 + 4
     chunks, size, unescaped_size = [], 0, 0
@@ -193,10 +193,10 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
 
 
 async def call_method(answering: Answering, request: Request, method: str, asked: Any) -> Any:
-    """Call a method, named `Service.Method`, for the session that a request shows.
+    """Call a method, named `Service.Method`, with the credentials of a request.
 
     Raises:
-        CallError: it was refused.
+        CallError: The call failed.
     """
     found = find_method(*method.split("."))
     call = HttpCall(request, asked.SerializeToString())
@@ -211,5 +211,5 @@ def status_of(error: CallError) -> int:
 
 
 def missing(name: str) -> CallError:
-    """Return the error of a request without a parameter."""
+    """Return the error for a missing parameter."""
     return refuse("INVALID_ARGUMENT", f"{name} parameter is required", reason="INVALID_ARGUMENT", field=name)

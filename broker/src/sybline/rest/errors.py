@@ -10,7 +10,7 @@ from sybline.api.password_callers import WRONG_PASSWORD
 from sybline.rest.authorization import Unauthorised, challenge
 from sybline.rest.calls import status_of
 
-_NO_SESSION: Final = {"message": "Unauthorized, no consumer token found"}  # the original's text
+_NO_SESSION: Final = {"message": "Unauthorized, no consumer token found"}  # The original's text.
 
 
 def error_response(request: Request, error: CallError) -> Response:

@@ -41,7 +41,7 @@ _EXPECTED: Final = {
 
 
 def read_object(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
-    """Return the JSON object of a request. Without a body it is empty.
+    """Parse a request body as a JSON object. An empty body is an empty object.
 
     Args:
         body: The request body.
@@ -79,7 +79,7 @@ def read_message(body: bytes, message: M, in_path: Mapping[str, str] = MappingPr
 
 
 def show_message(message: Message) -> dict[str, Any]:
-    """Return a response as JSON. Fields with their default are there, so that a reader sees what exists."""
+    """Convert a response to JSON. Fields with default values are included, so that readers can discover them."""
     shown: dict[str, Any] = MessageToDict(
         message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
     )
@@ -170,7 +170,7 @@ def _check_value(field: Any, value: Any, place: str) -> Any:
 def _fits(field: Any, value: Any) -> bool:
     if field.type == FieldDescriptor.TYPE_STRING:
         return isinstance(value, str)
-    if value is None or (isinstance(value, float) and abs(value) >= _EXACT_FLOAT_MAX):  # it has lost digits
+    if value is None or (isinstance(value, float) and abs(value) >= _EXACT_FLOAT_MAX):  # It has lost precision.
         return False
     try:
         ParseDict({field.name: [value] if field.is_repeated else value}, GetMessageClass(field.containing_type)())
@@ -180,7 +180,7 @@ def _fits(field: Any, value: Any) -> bool:
 
 
 def _check_base64(value: Any, place: str) -> str:
-    """Return the text without line breaks if an encoder can have written it: standard or URL-safe, padded or not."""
+    """Validate base64 (standard or URL-safe, padded or not), and return it without line breaks."""
     if isinstance(value, str) and value.isascii():
         text = _unwrap(value)
         alphabet = b"-_" if "-" in text or "_" in text else None
@@ -202,5 +202,5 @@ def _unwrap(text: str) -> str:
 
 
 def _wrong(place: str, expected: str) -> CallError:
-    """Return the error of a value. It does not quote the value, which may be a password."""
+    """Return the error for an invalid value. The value is not quoted, because it may be a password."""
     return invalid(place, "{} must be {}", Word(place), Word(expected))

@@ -1,4 +1,4 @@
-"""The description of the REST API for tools, made from the gRPC contracts: nothing is described twice."""
+"""Generates the OpenAPI document of the REST API from the protobuf descriptors."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -16,7 +16,7 @@ _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
     FieldDescriptor.TYPE_UINT64: _LONG,
     FieldDescriptor.TYPE_FIXED64: _LONG,
 }
-# Fields without which a request is refused. gRPC's contracts cannot say so.
+# The required fields of each request, which proto3 cannot express.
 _NEEDED: Final = {
     "MQ.AckUpdate": "queueName id",
     "MQ.AddRoute": "queueName routeName",
@@ -60,8 +60,8 @@ _NEEDED: Final = {
     "sybline.v1.UpdateMemberRequest": "id address expected_version",
     "sybline.v1.UpdateQueueRequest": "name limits",
 }
-# Of needed fields, by their names, with the message where that matters. Calls that delete have no examples, because a
-# reader may send a copied example.
+# Examples for required fields, keyed by field name or by `Message.field`. Destructive calls have no examples, because a
+# reader might send one unchanged.
 _EXAMPLES: Final[Mapping[str, Any]] = {
     "AckUpdate.id": "AAAAAAAAAAAAAAAAAAAAAQ==",
     "BatchAckUpdate.id": ["AAAAAAAAAAAAAAAAAAAAAQ=="],
@@ -89,7 +89,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "size": 100_000,
     "username": "shop",
 }
-_DELETING: Final = ("Delete", "Remove", "UserInformation")  # how the names of their messages begin
+_DELETING: Final = ("Delete", "Remove", "UserInformation")  # Name prefixes of destructive requests.
 _ERROR: Final = {
     "type": "object",
     "properties": {name: {"type": "string"} for name in ("message", "reason", "field")},
@@ -106,9 +106,9 @@ DEFAULT_ANSWER: Final = {
 def describe_api(
     services: Mapping[str, ServiceDescriptor], prefix: str, *, without_session: Sequence[str]
 ) -> dict[str, Any]:
-    """Return an OpenAPI document of all methods, as `POST <prefix>/<name>/<method>`.
+    """Return an OpenAPI document with every method as `POST <prefix>/<name>/<method>`.
 
-    `without_session`: names of methods that need no login.
+    `without_session` names the methods that need no login.
     """
     schemas: dict[str, Any] = {"Error": _ERROR}
     paths = {
@@ -153,7 +153,7 @@ def describe_body(schema: Mapping[str, Any], *, is_required: bool) -> dict[str, 
 
 
 def _answer(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
-    """Return the schema of an answer. That of a login has the token, which is in the headers by gRPC."""
+    """Return the response schema. That of Login includes the token, which gRPC sends as metadata."""
     schema = describe_message(method.output_type, schemas)
     if method.name != "Login":
         return schema
@@ -162,9 +162,9 @@ def _answer(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
 
 
 def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
-    """Return a reference to the schema of a message, which is added with all that it contains."""
+    """Add the schemas of a message and of its nested messages, and return a reference to it."""
     if message.full_name not in schemas:
-        schemas[message.full_name] = {}  # first, because messages may contain themselves
+        schemas[message.full_name] = {}  # Reserve the name first, because messages may be recursive.
         needed = _NEEDED.get(message.full_name, "").split()
         properties = {field.name: _field(field, schemas) for field in message.fields}
         for name in needed:
@@ -176,7 +176,7 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
 
 
 def _describe_needed(message: Descriptor, field: Any) -> Mapping[str, Any]:
-    """Return constraints of a needed value besides its type, and an example. The default counts as no value."""
+    """Return the constraints and an example for a required field. A default value counts as missing."""
     is_text = field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)
     described: dict[str, Any] = {}
     if field.is_repeated:

@@ -1,4 +1,4 @@
-"""The routes of the original Sybline, with its shapes, so that its web console and programs work unchanged."""
+"""The REST routes of the original Sybline, in its formats, so that its web console and clients work unchanged."""
 
 import base64
 import re
@@ -39,17 +39,17 @@ Fields = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class OriginalChange:
-    """A route whose answer is only a status."""
+    """A route that changes state and responds with only a status."""
 
     method: str
     path: str
-    call: str  # method of the broker
+    call: str  # The method of MQ.MQEndpoints.
     message: type[Message]
     status: int
     text: str
-    # The request's fields, from those of the JSON object and of the path. None: they have the same names.
+    # Maps the body and path fields to the request's fields. With None, the names are the same.
     fields: Callable[[Fields], Fields] | None = None
-    takes: Fields | None = None  # the schema of the JSON object; None: that of `message`
+    takes: Fields | None = None  # The schema of the body. With None, it is that of `message`.
 
 
 def original_routes(answering: Answering) -> Iterator[Route]:
@@ -111,7 +111,7 @@ def _answered(given: Fields) -> Fields:
 
 
 def _all_answered(field: str, given: Fields) -> Fields:
-    """Return the fields of a request that has the ids in this one."""
+    """Return the fields of a batch ack or nack, with the ids under `field`."""
     ids = given.get("ids", [])
     if not isinstance(ids, list):
         raise invalid("ids", "ids must be a list of UUIDs")
@@ -150,7 +150,7 @@ def _object(required: Fields, **optional: Any) -> Fields:
 
 _TEXT: Final = {"type": "string", "minLength": 1}
 _ID: Final = {"type": "string", "format": "uuid"}
-# A program may send the fetched message back with its queue added, so `data` is allowed. It means nothing.
+# A client may send a fetched message back with its queue added, so `data` is accepted and ignored.
 _ANSWER: Final = _object({"queue": _TEXT, "id": _ID}, data={"type": "string"})
 _ANSWERS: Final = _object({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
 _MESSAGE: Final = _object(
@@ -171,7 +171,7 @@ CHANGES: Final = (
     OriginalChange(
         "POST", "/broker/submit", "SubmitMessage", mq_pb2.MessageInfo, 202, "Accepted", _published, _MESSAGE
     ),
-    # The original has these only by gRPC.
+    # The original offers these only over gRPC.
     OriginalChange(
         "POST",
         "/broker/submit/batch",
@@ -231,7 +231,7 @@ async def _fetch(answering: Answering, request: Request) -> Response:
     )
 
 
-# --- what is there ---
+# --- listings ---
 async def _list_queues(answering: Answering, request: Request) -> Sequence[queues_pb2.Queue]:
     call = partial(call_method, answering, request)
     found = await list_all(call, "Queues.ListQueues", queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse())
@@ -290,7 +290,8 @@ async def _roles(answering: Answering, request: Request) -> Response:
 async def _roles_of(answering: Answering, request: Request) -> Response:
     name = request.path_params["username"]
     me = await call_method(answering, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-    if name == me.username:  # needs no right to list roles, so each is shown with the rights of all of them
+    # Callers may see their own roles without ListAccounts, so each role shows the combined permissions.
+    if name == me.username:
         return JSONResponse({"Roles": [{"name": role, "raw": _document(role, me.rights)} for role in me.roles]})
     users = await _list_users(answering, request, prefix=name)
     names = next((set(user.roles) for user in users if user.name == name), set())

@@ -1,4 +1,4 @@
-"""The description of the original's routes, beside that of all methods."""
+"""The OpenAPI description of the original Sybline's routes."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,7 @@ def _list(item: Any) -> dict[str, Any]:
 
 
 _ROLES: Final = _object(Roles=_list(_object(name=_TEXT, raw=_TEXT)))
-_READS: Final[Mapping[str, Any]] = {  # GET, with the answer
+_READS: Final[Mapping[str, Any]] = {  # GET routes and their response schemas.
     "/queue/fetch": _list(_object(id={"type": "string", "format": "uuid"}, data={"type": "string", "format": "byte"})),
     "/info/isLeader": _object(isLeader={"type": "boolean"}),
     "/info/routing": _object(keys=_TEXTS),

@@ -1,7 +1,7 @@
-"""Keeps an empty selection from meaning "everything".
+"""Prevents an empty selection from meaning "everything".
 
-By gRPC, an empty list or a zero cannot be told from a field that is left out, and some methods then act on everything.
-In JSON they can, and `"ids": []` is what a script sends when it has found nothing.
+In protobuf, an empty list or a zero is indistinguishable from an omitted field, and some methods then act on
+everything. JSON can distinguish them, and `"ids": []` is what a script sends when it has found nothing.
 """
 
 from typing import Any, Final
@@ -33,5 +33,5 @@ def _is_empty(value: Any, *, is_number: bool) -> bool:
         try:
             return not float(value)
         except ValueError:
-            return False  # it is rejected later, with the type that is expected
+            return False  # The type check rejects it later.
     return not value

@@ -1,4 +1,4 @@
-"""The page in a browser that calls any method: `/api/v1/try`. It is made of files, and reads `openapi.json`."""
+"""Serves `/api/v1/try`, a static page that reads `openapi.json` and can call any method."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -15,7 +15,7 @@ _HEADERS: Final = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "
     "img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     "x-content-type-options": "nosniff",
-    "cache-control": "no-cache",  # a member of another release may answer next
+    "cache-control": "no-cache",  # The next request may reach a member of another release.
 }
 
 

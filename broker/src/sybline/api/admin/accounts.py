@@ -1,4 +1,4 @@
-"""The methods of sybline.v1.Accounts. Those that the first API has, too, are carried out by the same code."""
+"""The methods of sybline.v1.Accounts. Those that the legacy API also has delegate to `api/accounts.py`."""
 
 from typing import Final
 
@@ -40,7 +40,7 @@ class AccountAdministration:
 
     # --- the caller ---
     async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> bytes:
-        """Return the caller's name, roles and rights, and the end of its token."""
+        """Return the caller's name, roles and permissions, and when its token expires."""
         await self._gate.catch_up(call)
         machine, caller = self._machine(), call.caller
         roles = machine.roles_of(caller.user)
@@ -56,7 +56,7 @@ class AccountAdministration:
         ).SerializeToString()
 
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
-        """Let the token of the call last as long as a new one (S-12)."""
+        """Extend the call's token to the lifetime of a new one (S-12)."""
         if self._stored is not None and is_outside(call.caller.consumer):
             until_ms = await self._stored.renew(require_token(call), self._token_ms())
             return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(until_ms)).SerializeToString()
@@ -65,7 +65,7 @@ class AccountAdministration:
         return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(reply.expires_ms)).SerializeToString()
 
     async def check_access(self, call: Call, request: pb.CheckAccessRequest) -> bytes:
-        """Return whether a user may do something, and why not."""
+        """Return whether a user may perform an action, with an explanation."""
         user = request.username or call.caller.user
         check_user_name(user)
         action = _ACTIONS.get(request.action)
@@ -88,9 +88,9 @@ class AccountAdministration:
 
     # --- users ---
     async def list_users(self, call: Call, request: pb.ListUsersRequest) -> bytes:
-        """Return a page of the users, with their password hashes for callers with the role ROOT.
+        """Return a page of users. Password hashes require the role ROOT.
 
-        A hash lets its reader try out passwords without the throttle, also those of ROOT.
+        A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
         await self._admit_listing(call)
         if request.password_hashes and ROOT not in (self._machine().roles_of(call.caller.user) or ()):
@@ -114,9 +114,9 @@ class AccountAdministration:
         ).SerializeToString()
 
     async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:
-        """Create a user, then give it its roles. A repeat gives those that an earlier call did not get to.
+        """Create a user and assign its roles. A retry assigns the roles that an earlier call did not reach.
 
-        What would be refused at a role is refused first. Otherwise a mistyped role would leave a user without any.
+        The roles are validated first. Otherwise a mistyped role would leave a user without any.
         """
         if request.roles:
             await self._gate.admit(call, Action.CREATE_USER)
@@ -143,12 +143,12 @@ class AccountAdministration:
         return b""
 
     async def assign_role(self, call: Call, request: pb.AssignRoleRequest) -> bytes:
-        """Give a user a role."""
+        """Assign a role to a user."""
         await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=request.role))
         return b""
 
     async def unassign_role(self, call: Call, request: pb.UnassignRoleRequest) -> bytes:
-        """Take a role away from a user."""
+        """Remove a role from a user."""
         request_ = mq_pb2.UnassignRoleRequest(username=request.username, role=request.role)
         await self._accounts.unassign_role(call, request_)
         return b""
@@ -171,7 +171,7 @@ class AccountAdministration:
         return pb.ListRolesResponse(roles=shown, next_page_token=following, total=len(roles)).SerializeToString()
 
     async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
-        """Create a role or replace its rights (A-6). They are checked as those of a role document are."""
+        """Create a role or replace its permissions (A-6), which are validated like a role document."""
         rights = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in request.rights]
         try:
             raw = write_role_document(request.name, rights)
@@ -200,7 +200,7 @@ class AccountAdministration:
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
-        """End one session, or all of a user but the caller's own (S-11)."""
+        """Revoke one session, or all sessions of a user except the caller's own (S-11)."""
         consumer, user = b"", request.username
         if request.id:
             consumer = read_session_id(request.id, field="id")
@@ -227,13 +227,13 @@ class AccountAdministration:
             ),
         )
 
-    # --- parts ---
+    # --- helpers ---
     async def _admit_listing(self, call: Call) -> None:
         await self._gate.catch_up(call)
         self._gate.check(call, Action.LIST_ACCOUNTS)
 
     async def _admit_about(self, call: Call, user: str, action: Action) -> None:
-        """Return if the call may ask about this user: about itself always, about others with the right."""
+        """Authorize a call about a user. Only calls about other users need the permission."""
         await self._gate.catch_up(call)
         if user != call.caller.user:
             self._gate.check(call, action)

@@ -1,8 +1,3 @@
-"""The errors of refused membership changes and transfers (proto/sybline/v1/admin.proto).
-
-Pure. Every `ChangeReason` has its gRPC code here. The text comes from replication, which knows the numbers.
-"""
-
 from typing import Final
 
 from sybline.api.error_texts import CallError, Word, refuse
@@ -25,7 +20,7 @@ _PASSES_BY_ITSELF: Final = (ChangeReason.PENDING, ChangeReason.NOT_CAUGHT_UP)
 
 
 def change_refusal(refused: ChangeRefused, member: int = 0) -> CallError:
-    """Return the error of a refused change of `member`; 0: its id is not known."""
+    """Return the error for a rejected membership change. `member` is 0 if its id is unknown."""
     return refuse(
         _CODES[refused.reason],
         "{}",
@@ -37,19 +32,19 @@ def change_refusal(refused: ChangeRefused, member: int = 0) -> CallError:
 
 
 def unknown_member(member: int) -> CallError:
-    """Return the answer to a call about a member that is not in the configuration."""
+    """Return the error for a member that is not in the configuration."""
     text = "there is no member {} in the cluster"
     return refuse("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
 
 
 def not_a_voter(member: int) -> CallError:
-    """Return the answer to a transfer to a learner."""
+    """Return the error for a leadership transfer to a learner."""
     text = "member {} is a learner and cannot lead: promote it first"
     return refuse("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
 
 
 def not_transferred(leader: int) -> CallError:
-    """Return the answer to a transfer after which `leader` still leads."""
+    """Return the error for a leadership transfer after which `leader` is still the leader."""
     return refuse(
         "FAILED_PRECONDITION",
         "leadership did not move away from member {} in time: no other voter was ready to lead",
@@ -60,12 +55,12 @@ def not_transferred(leader: int) -> CallError:
 
 
 def unreachable(address: str, why: str) -> CallError:
-    """Return the answer to AddMember when no member at the address proves its identity."""
+    """Return the error for AddMember when no member at the address proves its identity."""
     return refuse("FAILED_PRECONDITION", "no member answers at {}: {}", address, _one_line(why), reason="UNREACHABLE")
 
 
 def stranger(address: str) -> CallError:
-    """Return the answer to AddMember when the member at the address has data of another cluster."""
+    """Return the error for AddMember when the member at the address belongs to another cluster."""
     text = (
         "the member at {} belongs to another cluster: give it an empty data directory, and start it without "
         "member.bootstrap"
@@ -74,11 +69,11 @@ def stranger(address: str) -> CallError:
 
 
 def too_old(address: str, state_version: int) -> CallError:
-    """Return the answer to AddMember when the program at the address does not know the cluster's state."""
+    """Return the error for AddMember when the member does not support the cluster's state version."""
     text = "the member at {} runs a version of Sybline that is too old for this cluster, whose state version is {}"
     return refuse("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
 
 
 def _one_line(text: str) -> Word:
-    """Return a text of replication in one line. Its values from callers have been checked, so it needs no quotes."""
+    """Put a message from replication on one line. Its client-supplied values are validated and need no quoting."""
     return Word(" ".join(text.split()))

@@ -1,4 +1,4 @@
-"""Builds the messages of sybline.v1.Admin about members from replication's view. Pure."""
+"""Converts replication's view of the membership to the messages of sybline.v1.Admin."""
 
 import math
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ _STOP_REASONS: Final = {reason: getattr(admin, f"STOP_REASON_{reason.name}") for
 
 
 def show_member(member: MemberInfo) -> admin.Member:
-    """Return a member as the configuration has it."""
+    """Convert a member's entry in the configuration."""
     return admin.Member(
         id=member.id,
         name=member.name,
@@ -30,7 +30,7 @@ def show_member(member: MemberInfo) -> admin.Member:
 
 
 def show_configuration(configuration: Configuration) -> admin.Configuration:
-    """Return a configuration."""
+    """Convert a configuration."""
     return admin.Configuration(
         version=configuration.version,
         cluster_uid=configuration.cluster_uid,
@@ -40,7 +40,7 @@ def show_configuration(configuration: Configuration) -> admin.Configuration:
 
 
 def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.Membership:
-    """Return the message of a view. Fields that only a leader knows stay empty in the view of another member."""
+    """Convert a view. Fields that only the leader knows stay unset in another member's view."""
     return admin.Membership(
         configuration=show_configuration(view.configuration),
         committed=view.committed,
@@ -75,7 +75,7 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
 
 
 def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.MayStopResponse:
-    """Return a verdict with its evidence."""
+    """Convert a MayStop decision and its evidence."""
     facts = verdict.evidence
     return admin.MayStopResponse(
         allowed=verdict.allowed,

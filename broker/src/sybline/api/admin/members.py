@@ -1,6 +1,6 @@
-"""Calls about the members of the cluster: list, add, promote, remove and stop them, and hand over leadership.
+"""The membership methods of sybline.v1.Admin: list, add, promote and remove members, and transfer leadership.
 
-Replication decides about every change. This module checks and authorises the call, and builds the answer.
+Replication decides on every change. This module validates and authorizes the call, and builds the response.
 """
 
 from sybline import limits
@@ -45,7 +45,7 @@ from sybline.v1 import admin_pb2 as admin
 
 
 class Members:
-    """The methods of sybline.v1.Admin."""
+    """The membership methods."""
 
     def __init__(self, parts: ApiParts, gate: Gate, credentials: Credentials) -> None:
         self._log = parts.log
@@ -55,7 +55,7 @@ class Members:
         self._gate = gate
         self._credentials = credentials
 
-    # --- looking ---
+    # --- reads ---
     async def list_members(self, call: Call, request: admin.ListMembersRequest) -> bytes:
         """Return this member's own view, or the leader's."""
         if request.own_view:
@@ -68,7 +68,7 @@ class Members:
         return admin.ListMembersResponse(membership=shown).SerializeToString()
 
     async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
-        """Return the status of this member, as it knows it."""
+        """Return the local status of this member."""
         await self._admit_also_without_leader(call)
         view, status, facts = self._log.membership(), self._log.status(), self._facts()
         configuration = view.configuration
@@ -110,7 +110,7 @@ class Members:
         ).SerializeToString()
 
     async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
-        """Return whether a member may be stopped. Without a leader the verdict is no."""
+        """Return whether a member can be stopped safely. Without a leader, it cannot."""
         await self._admit_also_without_leader(call)
         check_id(request.id)
         is_confirmed = True
@@ -121,7 +121,7 @@ class Members:
         verdict = may_stop(request.id, view, is_confirmed=is_confirmed, heard_s=self._heard_s)
         return show_verdict(verdict, view, self._heard_s, is_confirmed=is_confirmed).SerializeToString()
 
-    # --- changing ---
+    # --- changes ---
     async def add_member(self, call: Call, request: admin.AddMemberRequest) -> bytes:
         """Ask the member at an address for its identity, and add it as a learner."""
         check_new_member(request)
@@ -146,7 +146,7 @@ class Members:
         ).SerializeToString()
 
     async def promote_member(self, call: Call, request: admin.PromoteMemberRequest) -> bytes:
-        """Make a learner a voter."""
+        """Promote a learner to a voter."""
         check_change(request)
         await self._admit_change(call)
         after = await self._change(call, Promote(request.id), request.expected_version)
@@ -168,14 +168,14 @@ class Members:
         return admin.UpdateMemberResponse(configuration=after).SerializeToString()
 
     async def take_messages(self, call: Call, request: admin.TakeMessagesRequest) -> bytes:
-        """Let a new cluster take messages although fewer members vote than it was founded for."""
+        """Make a new cluster accept publishes before it has its initial number of voters."""
         check_version(request)
         await self._admit_change(call)
         after = await self._change(call, TakeMessages(), request.expected_version)
         return admin.TakeMessagesResponse(configuration=after).SerializeToString()
 
     async def transfer_leadership(self, call: Call, request: admin.TransferLeadershipRequest) -> bytes:
-        """Let another member lead."""
+        """Transfer leadership to another member."""
         check_transfer(request)
         await self._admit_change(call)
         view = await self._ask_leader(call)
@@ -194,9 +194,9 @@ class Members:
         after = await self._ask_leader(call)
         return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
 
-    # --- parts ---
+    # --- helpers ---
     async def _admit_also_without_leader(self, call: Call) -> None:
-        """Return if the caller may manage the cluster, by its session or by the first administrator's password.
+        """Check that the caller may manage the cluster, by its session or by the first administrator's password.
 
         The password is compared with the settings, because a login needs a leader.
         """
@@ -207,7 +207,7 @@ class Members:
             await self._gate.admit(call, Action.MANAGE_CLUSTER)
 
     async def _admit_change(self, call: Call) -> None:
-        """Return if the caller may manage the cluster. This catches up first, because apply does not check it (A-3)."""
+        """Check that the caller may manage the cluster. Catch up first, because apply does not check again (A-3)."""
         await self._gate.catch_up(call)
         self._gate.check(call, Action.MANAGE_CLUSTER)
 
@@ -227,10 +227,10 @@ class Members:
     async def _change(
         self, call: Call, change: MemberChange, expected_version: int, *, force: bool = False
     ) -> admin.Configuration:
-        """Make a change and return the new configuration.
+        """Apply a membership change and return the new configuration.
 
         Raises:
-            CallError: the change was refused. The text says why.
+            CallError: the change was rejected.
         """
         try:
             after = await self._log.change_members(

@@ -1,4 +1,4 @@
-"""Messages in queues, for administrators: to look at, delete and move back. The other half of sybline.v1.Queues."""
+"""The message methods of sybline.v1.Queues: peek, purge and redrive."""
 
 import asyncio
 from collections.abc import Iterable, Sequence
@@ -29,11 +29,12 @@ _STATES: Final = {
     DELAYED: pb.MESSAGE_STATE_DELAYED,
     PARKED: pb.MESSAGE_STATE_WAITING,
 }
-_PEEKED: Final = 20  # messages, unless the request says how many
-_IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # of one call
-_BODIES_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2  # of one answer, beside the columns of up to _IDS_MAX messages
-_ANSWER_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # of messages; each takes a few bytes more in an answer
-_LOOKED_AT_ONCE: Final = 10_000  # messages, then the loop turns
+_PEEKED: Final = 20  # The default page size.
+_IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # Per call.
+# Per response. It leaves room for the other fields of up to _IDS_MAX messages.
+_BODIES_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2
+_ANSWER_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # The margin covers the framing of each message.
+_LOOKED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the event loop.
 
 
 class MessageAdministration:
@@ -46,9 +47,9 @@ class MessageAdministration:
         self._gate = gate
         self._bodies = bodies
 
-    # --- looking ---
+    # --- reads ---
     async def peek_messages(self, call: Call, request: pb.PeekMessagesRequest) -> bytes:
-        """Return messages in the order of the queue, with as much of their bodies as was asked for."""
+        """Return messages in queue order, with the requested range of each body."""
         check_queue_name(request.name, field="name")
         if request.page_size > _IDS_MAX:
             raise invalid("page_size", "page_size {} exceeds the limit of {}", request.page_size, _IDS_MAX)
@@ -81,7 +82,7 @@ class MessageAdministration:
         return response.SerializeToString()
 
     async def _read(self, call: Call, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes]]:
-        """Return bodies and headers by position, without those of messages that have left the queue meanwhile."""
+        """Return bodies and headers by position, skipping messages that have left the queue in the meantime."""
         deliveries = [
             Delivery(each.position, 1, each.size_bytes, each.delivery_count, each.acquired_count) for each in page
         ]
@@ -106,7 +107,7 @@ class MessageAdministration:
             session=peeked.holder.hex(),
         )
 
-    # --- changing ---
+    # --- changes ---
     async def purge_queue(self, call: Call, request: pb.PurgeQueueRequest) -> bytes:
         """Delete all messages of a queue, or some (Q-7)."""
         check_queue_name(request.name, field="name")
@@ -119,9 +120,9 @@ class MessageAdministration:
         return pb.PurgeQueueResponse(purged=reply.count).SerializeToString()
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
-        """Move dead letters back (D-7), by as many commands as are needed, for half the time of the call.
+        """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.
 
-        With an idempotency key, a repeat of the call moves no more than was asked for. To move all needs none.
+        With an idempotency key, a retry moves no more than was requested in total. Moving all needs no key.
         """
         check_queue_name(request.name, field="name")
         if request.target:
@@ -142,7 +143,7 @@ class MessageAdministration:
         return pb.RedriveMessagesResponse(moved=moved).SerializeToString()
 
     async def _redrive_many(self, call: Call, command: Redrive, count: int, reason: str) -> int:
-        """Move `count` messages, or all if it is 0, by commands like this one. Return how many have moved."""
+        """Move `count` messages, or all if it is 0, using `command` as a template. Return the number moved."""
         await self._gate.catch_up(call)
         before = self._machine().moved_before(command)
         if isinstance(before, Refused):
@@ -165,14 +166,14 @@ class MessageAdministration:
         return moved
 
     async def _redrive(self, call: Call, command: Redrive, moved: int, wanted: int) -> int:
-        """Move messages until `wanted` have moved, `moved` of them before this. Return how many have moved now."""
-        uncounted = 0 if command.idempotency_key else moved  # with a key, the state machine counts all of them
+        """Move messages until the total, now `moved`, reaches `wanted`. Return the new total."""
+        uncounted = 0 if command.idempotency_key else moved  # With a key, the state machine keeps the total.
         reply = await self._gate.carry_out(call, replace(command, amount=wanted - uncounted))
         assert isinstance(reply, Moved)
         return uncounted + reply.count
 
     def _find(self, queue: str, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
-        """Return ready dead letters of a reason behind the key `after`, and where to look on; 0: that was all."""
+        """Return ready dead letters with this reason after the key `after`, and the next cursor (0 at the end)."""
         found: list[int] = []
         if self._machine().queue(queue) is None:
             raise queue_not_found(queue)
@@ -187,7 +188,7 @@ class MessageAdministration:
 
 
 def _fitting(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:
-    """Return the first messages whose bodies, cut to this size, fit into one answer: one at least."""
+    """Return the leading messages whose truncated bodies fit into one response, but at least one."""
     left = _BODIES_BYTES_MAX
     for number, each in enumerate(found):
         left -= min(each.size_bytes, body_bytes_max)
@@ -203,5 +204,5 @@ def _check_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
 
 
 def _ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
-    """Return positions as the log has them: sorted, each once."""
+    """Return positions as sorted, distinct ranges."""
     return tuple(PositionRange(position, 1) for position in sorted(set(positions)))

@@ -1,4 +1,4 @@
-"""Pages of a list that is sorted by name. The token of the next page is the last name of this one."""
+"""Paginates a list that is sorted by name. The page token is the last name of the previous page."""
 
 from bisect import bisect_right
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ _PAGE_SIZE_MAX: Final = 1_000
 
 
 def cut_page(names: Sequence[str], page_size: int, page_token: str) -> tuple[Sequence[str], str]:
-    """Return the names of one page and the token of the next one; "": there is none.
+    """Return the names of one page, and the next page token or "" on the last page.
 
     Raises:
         CallError: the page would be too large.

@@ -1,4 +1,4 @@
-"""The services for administrators: the methods of sybline.v1.Admin, Queues and Accounts by name (proto/sybline/v1/)."""
+"""The method tables of sybline.v1.Admin, Queues and Accounts."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -26,7 +26,7 @@ ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 def build_admin_services(
     parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, consumers: ConsumerDirectory | None = None
 ) -> tuple[Service, ...]:
-    """Return the services. `consumers` is None where these are the only services, so that nothing consumes."""
+    """Return the three services. `consumers` may be None if no other service runs, so that nothing consumes."""
     consumers = consumers or ConsumerDirectory(parts)
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)

@@ -1,4 +1,4 @@
-"""ListSettings and UpdateSettings of sybline.v1.Admin: the settings that are the same on all members."""
+"""The methods of sybline.v1.Admin for cluster-wide settings."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -16,7 +16,7 @@ _SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for s
 
 
 class SettingsAdministration:
-    """The methods."""
+    """ListSettings and UpdateSettings."""
 
     def __init__(self, parts: ApiParts, gate: Gate) -> None:
         self._machine = parts.machine
@@ -24,13 +24,13 @@ class SettingsAdministration:
         self._gate = gate
 
     async def list_settings(self, call: Call, _: admin.ListSettingsRequest) -> bytes:
-        """Return all settings. They are no secret, and programs that create queues may want to know them."""
+        """Return all settings. They are not secret, and clients that create queues may need them."""
         await self._gate.catch_up(call)
         listed = map(_show, self._settings.listed())
         return admin.ListSettingsResponse(settings=listed, state_version=self._machine().version).SerializeToString()
 
     async def update_settings(self, call: Call, request: admin.UpdateSettingsRequest) -> bytes:
-        """Set and reset settings, all or none."""
+        """Set and reset settings atomically."""
         self._check_names(request.values, field="values")
         self._check_names(request.reset, field="reset")
         if twice := {*request.values} & {*request.reset}:

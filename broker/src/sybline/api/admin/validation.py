@@ -1,4 +1,4 @@
-"""Shape of every field of every request of sybline.v1.Admin. Pure; like `validation`."""
+"""Validates the request fields of sybline.v1.Admin, as `api/validation.py` does for the other services."""
 
 import re
 from typing import Final, Protocol
@@ -28,7 +28,7 @@ def check_id(member: int, *, field: str = "id") -> None:
 
 
 def check_version(request: _ExpectsVersion) -> None:
-    """Refuse a change that does not say which configuration it is based on."""
+    """Reject a change that does not name the configuration version it is based on."""
     if not request.HasField("expected_version"):
         text = "expected_version is required: the version that ListMembers showed"
         raise invalid("expected_version", text)
@@ -46,7 +46,7 @@ def check_address(address: str) -> None:
 
 
 def check_name(name: str) -> None:
-    """Check the name of a new member; "": the member's own name counts."""
+    """Check the name of a new member. If it is empty, the member's own name is used."""
     if name and (len(name) > limits.HOST_CHARACTERS_MAX or not _PRINTABLE.fullmatch(name)):
         text = "name must be up to {} printable ASCII characters: {}"
         raise invalid("name", text, limits.HOST_CHARACTERS_MAX, name)

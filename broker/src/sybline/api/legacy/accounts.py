@@ -1,4 +1,7 @@
-"""Users, passwords and roles. Passwords are hashed and compared before proposing; apply sees hashes only (U-4)."""
+"""Changes to users, passwords and roles, shared by the legacy and admin APIs.
+
+Passwords are hashed and verified before a command is proposed, so the state machine sees only hashes (U-4).
+"""
 
 from typing import Final
 
@@ -46,7 +49,7 @@ from sybline.v1 import admin_pb2, mq_pb2
 
 log = structlog.get_logger(__name__)
 
-_LOGGED_CHARACTERS_MAX: Final = 256  # of a permission
+_LOGGED_CHARACTERS_MAX: Final = 256  # Per permission.
 
 
 class AccountMethods:
@@ -58,7 +61,7 @@ class AccountMethods:
 
     # --- users ---
     async def create_user(self, call: Call, request: mq_pb2.UserCreds) -> bytes:
-        """Create a user. If the same caller repeats it with the same password, the answer is OK again (G-4)."""
+        """Create a user. A retry by the same caller with the same password succeeds (G-4)."""
         check_new_user(request)
         await self._gate.admit(call, Action.CREATE_USER)
         await self._gate.catch_up(call)
@@ -73,20 +76,20 @@ class AccountMethods:
         raise user_exists()
 
     async def _new_user(self, call: Call, request: mq_pb2.UserCreds) -> CreateUser:
-        """Return the command. It says whether the user exists already with the same password."""
+        """Build the command, recording whether the user already exists with the same password."""
         username, password = request.username, request.password
         credential = self._credentials.of(username)
         if credential is None:
             return CreateUser(call.caller, username, await self._credentials.hash(call, password))
         if not self._credentials.has_created(call.caller, username):
-            raise user_exists()  # comparing would let an administrator guess the password of ROOT
+            raise user_exists()  # Comparing passwords would let an administrator guess that of a ROOT user.
         if not await self._credentials.judge(call, username, password, credential):
             self._credentials.failed(call, username, credential, password)
             raise user_exists()
         return CreateUser(call.caller, username, credential.password, same_as_epoch=credential.epoch)
 
     async def create_user_from_hash(self, call: Call, username: str, text: str) -> bytes:
-        """Create a user whose password another cluster hashed. A repeat is recognised as by `create_user`."""
+        """Create a user from a hash that another cluster exported. Retries are handled as in `create_user`."""
         check_user_name(username)
         try:
             password = read_password_hash(text)
@@ -102,7 +105,7 @@ class AccountMethods:
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:
-        """Return of which peppers `create_user_from_hash` takes hashes."""
+        """Return the ids of the peppers whose hashes `create_user_from_hash` accepts."""
         return self._credentials.pepper_ids()
 
     def _is_same(self, command: CreateUser) -> bool:
@@ -119,7 +122,7 @@ class AccountMethods:
 
     # --- passwords ---
     async def change_password(self, call: Call, request: mq_pb2.ChangeCredentials) -> bytes:
-        """Change the caller's own password; the other sessions of the user end."""
+        """Change the caller's own password, and revoke the user's other sessions."""
         check_new_password(request)
         await self._gate.admit(call, Action.CHANGE_PASSWORD)
         if request.username != call.caller.user:
@@ -128,7 +131,7 @@ class AccountMethods:
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             credential = self._credentials.of(request.username)
             if credential is None:
-                raise no_session()  # the user was deleted, and with it the session
+                raise no_session()  # The user was deleted, and its session with it.
             command = await self._new_password(call, request, credential)
             reply = await self._gate.propose(call, command)
             if not isinstance(reply, Refused):
@@ -142,7 +145,7 @@ class AccountMethods:
     async def _new_password(
         self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential
     ) -> ChangePassword:
-        """Return the command. If only the new password is right, this may be a repeat: apply decides that (G-4)."""
+        """Build the command. If only the new password matches, this may be a retry; apply decides (G-4)."""
         username, passwords = request.username, self._credentials
         if await passwords.find_right(call, username, request.oldPassword, credential) is not None:
             passwords.succeeded(call, username)
@@ -158,16 +161,16 @@ class AccountMethods:
         return self._credentials.failed(call, request.username, credential, old, new)
 
     async def set_password(self, call: Call, request: admin_pb2.SetPasswordRequest) -> bytes:
-        """Set the password of another user, whose sessions all end."""
+        """Set another user's password, and revoke all sessions of that user."""
         check_user_name(request.username)
         check_password(request.password, what="password", field="password")
         for action in SET_PASSWORD_NEEDS:
             await self._gate.admit(call, action)
-        if request.username == call.caller.user:  # a stolen session must not be enough to take over the account
+        if request.username == call.caller.user:  # A stolen session must not suffice to take over the account.
             raise invalid("username", "your own password is changed with ChangePassword, which asks for the old one")
         await self._gate.catch_up(call)
         if self._credentials.of(request.username) is None:
-            raise unknown_user_named(request.username)  # before the cost of a hash
+            raise unknown_user_named(request.username)  # Fail before paying for a hash.
         hashed = await self._credentials.hash(call, request.password)
         await self._gate.carry_out(call, SetPassword(call.caller, request.username, hashed))
         return admin_pb2.SetPasswordResponse().SerializeToString()
@@ -188,14 +191,14 @@ class AccountMethods:
         return OK_STATUS
 
     async def assign_role(self, call: Call, request: mq_pb2.AssignRoleRequest) -> bytes:
-        """Give a user a role."""
+        """Assign a role to a user."""
         check_assignment(request, method="AssignRole")
         await self._gate.admit(call, Action.ASSIGN_ROLE)
         command = AssignRole(call.caller, request.username, request.role)
         return await self._assign(call, command)
 
     async def unassign_role(self, call: Call, request: mq_pb2.UnassignRoleRequest) -> bytes:
-        """Take a role away from a user."""
+        """Remove a role from a user."""
         check_assignment(request, method="UnassignRole")
         await self._gate.admit(call, Action.UNASSIGN_ROLE)
         command = UnassignRole(call.caller, request.username, request.role)

@@ -1,4 +1,4 @@
-"""Ack, Nack, BatchAck, BatchNack: from ids to ranges of positions, and from failures per id to one error (B-4)."""
+"""Ack, Nack, BatchAck and BatchNack. Converts ids to position ranges, and per-id failures to one error (B-4)."""
 
 from collections.abc import Sequence
 
@@ -17,7 +17,7 @@ from sybline.v1 import mq_pb2
 
 
 class Settling:
-    """The methods with which consumers settle messages."""
+    """The ack and nack methods."""
 
     def __init__(self, parts: ApiParts, gate: Gate, ids: MessageIds) -> None:
         self._log = parts.log
@@ -26,22 +26,22 @@ class Settling:
         self._ids = ids
 
     async def ack(self, call: Call, request: mq_pb2.AckUpdate) -> bytes:
-        """Remove one message."""
+        """Ack one message."""
         check_answer(request)
         return await self._settle(call, request.queueName, (request.id,), Action.ACK)
 
     async def nack(self, call: Call, request: mq_pb2.AckUpdate) -> bytes:
-        """Give one message back as a failed attempt."""
+        """Nack one message, which counts as a failed attempt."""
         check_answer(request)
         return await self._return(call, request.queueName, (request.id,), Action.ACK)
 
     async def batch_ack(self, call: Call, request: mq_pb2.BatchAckUpdate) -> bytes:
-        """Remove messages."""
+        """Ack several messages."""
         check_ids(request.queueName, request.id, field="id")
         return await self._settle(call, request.queueName, request.id, Action.BATCH_ACK)
 
     async def batch_nack(self, call: Call, request: mq_pb2.BatchNackUpdate) -> bytes:
-        """Give messages back, each as a failed attempt."""
+        """Nack several messages, which counts as a failed attempt for each."""
         check_ids(request.queueName, request.ids, field="ids")
         return await self._return(call, request.queueName, request.ids, Action.BATCH_ACK)
 
@@ -77,7 +77,7 @@ def _answer(reply: AnyReply, named: NamedIds, *, is_batch: bool) -> bytes:
 
 
 def _first_ids(failed: Sequence[SettleFailure], named: NamedIds) -> list[str]:
-    """Return the first few ids that could not be settled."""
+    """Return the first few ids that failed."""
     ids: list[str] = []
     for failure in failed:
         room = UNSETTLED_IDS_NAMED_MAX - len(ids)

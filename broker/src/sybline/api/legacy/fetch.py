@@ -1,8 +1,8 @@
-"""GetMessages: leases messages and answers with their bodies, straight from the log into the encoded answer.
+"""GetMessages: leases messages and copies their bodies from the log straight into the encoded response.
 
-If there is nothing to lease, nothing is written to the log (Q-8). The leader confirms that there is nothing, and hears
-which session polls (N-6). Then the call may wait for a message here, which costs no quorum round (L-9). If the caller
-leaves before it has its answer, the messages are given back (L-2).
+An empty fetch writes nothing to the log (Q-8). The leader confirms that nothing is ready, and learns which session is
+polling (N-6). The call may then long-poll locally, which needs no quorum round trip (L-9). If the client disconnects
+before the response, the messages are requeued (L-2).
 """
 
 import asyncio
@@ -27,22 +27,22 @@ from sybline.state_machine.replies import AnyReply, CheckedOut, Refused
 from sybline.state_machine.sizes import average_size
 from sybline.v1 import mq_pb2
 
-_NOTHING = b""  # an encoded MessageCollection without messages
-_POLLS_AGAIN_S = 5.0  # so often a waiting call counts as a poll: sooner than others forget it (N-6)
-_WITHHELD_S = 0.25  # until a call looks again at messages that only other consumers may have
+_NOTHING = b""  # An empty MessageCollection, encoded.
+_POLLS_AGAIN_S = 5.0  # A long poll is reported this often, before the leader forgets it (N-6).
+_WITHHELD_S = 0.25  # The retry interval while the ready messages are withheld from this consumer.
 
 
 class _EarlyFetch:
-    """A waiting fetch, for `EarlyLeases`: its Checkout follows a publish into the log."""
+    """A long poll whose Checkout is piggybacked on a publish; see `EarlyLeases`."""
 
     def __init__(self, command: Checkout, deadline_s: float, wake: asyncio.Event) -> None:
         self._command = command
         self._deadline_s = deadline_s
         self._wake = wake
-        self.reply: asyncio.Future[AnyReply] | None = None  # None: nothing was published
+        self.reply: asyncio.Future[AnyReply] | None = None  # None until something is published.
 
     def take(self, messages: int, add: Add) -> int:
-        """Lease once, and wake the call when it is decided."""
+        """Add one Checkout, and wake the call when it has a result."""
         if self.reply is not None:
             return 0
         self.reply = add(self._command, deadline_s=self._deadline_s)
@@ -63,10 +63,10 @@ class Fetching:
         self._bodies = bodies
         self._long_calls = long_calls
         self._readers = Readers()
-        self._giving_back: set[asyncio.Task[None]] = set()  # kept, because the loop alone would not keep them
+        self._giving_back: set[asyncio.Task[None]] = set()  # The event loop holds only weak references to tasks.
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:
-        """Lease ready messages, up to the amount. A repeated call begins with those that the session leases already."""
+        """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
         check_fetch(request)
         is_repeated = read_mark(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
@@ -85,7 +85,7 @@ class Fetching:
         return await self._wait_and_lease(call, queue, amount, wait_ms / 1000)
 
     async def _wait_and_lease(self, call: Call, queue: str, amount: int, wait_s: float) -> bytes:
-        """Lease messages as soon as there are some. Answer with nothing when the time is over, or this member stops.
+        """Lease messages as soon as some are ready. Return an empty response on timeout or shutdown.
 
         Raises:
             CallError: too many calls wait, or the queue was deleted.
@@ -109,14 +109,14 @@ class Fetching:
                     if answer := await self._wait_for_message(call, queue, amount, wake, min(left_s, _POLLS_AGAIN_S)):
                         return answer
                     if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
-                        with suppress(SyblineError):  # without a leader, the client's next call fails
+                        with suppress(SyblineError):  # Without a leader, the client's next call fails.
                             await self._gate.catch_up(call, note=note)
         return _NOTHING
 
     async def _wait_for_message(
         self, call: Call, queue: str, amount: int, wake: asyncio.Event, within_s: float
     ) -> bytes:
-        """Wait until messages are ready, or `wake` is set. Return those that were leased while they were published."""
+        """Wait until messages are ready or `wake` is set. Return any that a piggybacked Checkout leased."""
         command = Checkout(call.caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms())
         fetch = _EarlyFetch(command, call.remaining_s(), wake)
         self._long_calls.early.offer(queue, fetch.take)
@@ -130,14 +130,14 @@ class Fetching:
             self._long_calls.early.withdraw(queue, fetch.take)
         if fetch.reply is None:
             return _NOTHING
-        with suppress(NotApplied):  # then the messages are leased once they are ready
+        with suppress(NotApplied):  # The messages are then leased once they are ready.
             return await self._answer_lease(call, queue, fetch.reply, is_repeated=False)
         return _NOTHING
 
     async def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> bytes:
-        """Lease the ready messages, and return the encoded answer."""
+        """Lease the ready messages, and return the encoded response."""
         caller = call.caller
-        # Before that version, every fetch counts as repeated.
+        # Before that state version, every fetch is treated as a retry.
         knows_repeated = self._machine().version >= Checkout.fields_since["repeated"]
         command = Checkout(
             caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms(), is_repeated and knows_repeated
@@ -148,7 +148,7 @@ class Fetching:
     async def _answer_lease(
         self, call: Call, queue: str, leasing: "asyncio.Future[AnyReply]", *, is_repeated: bool
     ) -> bytes:
-        """Return the encoded answer with the messages of a lease. Give them back if the caller gets no answer."""
+        """Encode the messages of a lease. Requeue them if the response does not reach the client."""
         try:
             reply = await asyncio.shield(leasing)
             if isinstance(reply, Refused):
@@ -156,7 +156,7 @@ class Fetching:
             assert isinstance(reply, CheckedOut)
             answer = await self._answer(call, reply)
         except (asyncio.CancelledError, SyblineError):
-            if not is_repeated:  # otherwise the caller may be working on some of these messages
+            if not is_repeated:  # After a retry, the client may already be processing some of these messages.
                 leasing.add_done_callback(partial(self._give_back, call.caller, queue))
             raise
         if not is_repeated and isinstance(call.context, HttpContext):
@@ -169,14 +169,14 @@ class Fetching:
         return b"".join(await self._bodies.read(reply.deliveries, within_s=call.remaining_s()))
 
     def _give_back(self, caller: Caller, queue: str, leasing: "asyncio.Future[AnyReply]") -> None:
-        """Return the messages of a fetch whose caller got no answer. If that fails, their leases expire."""
+        """Requeue the messages of an undelivered response. If that fails, their leases expire."""
         if leasing.cancelled() or leasing.exception() is not None:
             return
         reply = leasing.result()
         if not isinstance(reply, CheckedOut) or not reply.deliveries:
             return
         if self._machine().version < Return.fields_since["undelivered"]:
-            return  # the next fetch of the session returns the messages
+            return  # The session's next fetch returns the messages.
         ranges = sorted((each.position, each.count) for each in reply.deliveries)
         command = Return(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
         giving_back = asyncio.create_task(self._propose(command))
@@ -188,7 +188,7 @@ class Fetching:
             await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
-        """Remember the poll here, and return the note for the leader; empty: none is due."""
+        """Record the poll locally, and return the note for the leader, which is empty if no report is due."""
         self._polls.note(queue, caller.consumer)
         status = self._log.status()
         if status.role == "leader":
@@ -198,7 +198,7 @@ class Fetching:
         return polled_note(queue, caller.consumer)
 
     def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
-        """Return whether there is something to lease or renew, as far as this member knows; None: unknown queue."""
+        """Return whether the local state has something to lease or renew, or None for an unknown queue."""
         return self._machine().has_work(queue, caller.consumer, self._log.now_ms(), is_repeated=is_repeated)
 
     async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:

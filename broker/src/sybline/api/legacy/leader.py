@@ -1,12 +1,12 @@
-"""IsLeaderNode: how the earlier Go client decides which member to stay with (wire §5 row 1).
+"""IsLeaderNode, which the legacy Go client uses to choose a member (wire §5 row 1).
 
-It asks each address of its list once, keeps the first that says yes, and fails for good if none does. Where the list
-has the members, only the leader says yes, and at most one member does (C-5). Where the list has one address that stands
-for all members, as a Service or a balancer does, the client reaches one of them and never asks another. Then each
-member says yes, because each serves every call.
+The client asks each address in its list once, keeps the first that returns true, and fails permanently if none does. If
+the list names the members, only the leader returns true, and at most one member does (C-5). If it has one shared
+address, such as a Service or load balancer, the client reaches one member and never tries another. Then every member
+returns true, because each can serve every call.
 
-HTTP/2 carries the address that a client used (`:authority`), but gRPC's server for Python shows it to no handler. So a
-setting says which of the two it is.
+HTTP/2 carries the address that a client used (`:authority`), but gRPC's Python server does not expose it to handlers.
+So `grpc.shared_address` selects the behavior.
 """
 
 import contextlib
@@ -29,11 +29,11 @@ class LeaderMethod:
     async def is_leader_node(self, call: Call, _: mq_pb2.LeaderNodeRequest) -> bytes:
         """Return whether the caller should stay with this member."""
         if self._has_shared_address():
-            # Without a leader, too: the login that comes next waits for one, and a no would be for good.
+            # Return true even without a leader: the login that follows waits for one, and false would be final.
             return FALSE_STATUS if self._log.status().removed else OK_STATUS
         wait_s = min(limits.IS_LEADER_WAIT_S, call.remaining_s() * limits.SHARE_OF_DEADLINE)
-        # Followers notice the death of a leader late. If all of them said no meanwhile, the client would have no member
-        # to stay with. So wait until a leader confirms that it leads, which may be a new one.
+        # Followers detect a dead leader late. If all returned false in the meantime, the client would have no member.
+        # So wait until a leader, possibly a new one, confirms its leadership.
         with contextlib.suppress(SyblineError):
             await self._log.barrier(deadline_s=wait_s)
         status = self._log.status()

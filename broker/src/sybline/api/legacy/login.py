@@ -1,4 +1,4 @@
-"""Login and LogOut. A login returns when its token is replicated or stored, so every member knows it (S-1)."""
+"""Login and LogOut. A login returns once its token is replicated or stored, so every member accepts it (S-1)."""
 
 from sybline import limits
 from sybline.api.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
@@ -31,10 +31,10 @@ class SessionMethods:
         self._stored = parts.stored_sessions
 
     async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
-        """Check a password and answer with a token, in the response headers and in no other key (wire §3)."""
+        """Verify a password. The response headers carry the user name and the token, and no other key (wire §3)."""
         check_credentials(request)
         is_in_log = read_mark(call.headers, IN_LOG_KEY)
-        await self._gate.catch_up(call)  # the password may have changed a moment ago
+        await self._gate.catch_up(call)  # The password may have just changed.
         self._credentials.check_bootstrapped()
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             began_ms = self._machine().next_begin_ms()
@@ -48,13 +48,13 @@ class SessionMethods:
         raise invalid_login()
 
     async def log_out(self, call: Call, _: mq_pb2.LogOutRequest) -> bytes:
-        """End the session; its leases return uncounted (S-5)."""
+        """Revoke the session, and requeue its messages without counting a failed attempt (S-5)."""
         token_hash = require_token(call)
         if self._stored is None or not is_outside(call.caller.consumer):
             await self._gate.carry_out(call, CloseSession(call.caller))
             return OK_STATUS
         tokens, last_ms = await self._stored.tokens_of_session(token_hash)
-        # A login at this moment may still add a token.
+        # A concurrent login may still add a token.
         tokens_ms = max(last_ms - self._log.now_ms(), self._token_ms()) if last_ms else 0
         await self._gate.carry_out(call, CloseSession(call.caller, tokens_ms=tokens_ms))
         await self._stored.delete(tokens)
@@ -62,7 +62,7 @@ class SessionMethods:
 
     async def _check_password(self, call: Call, request: mq_pb2.Credentials) -> tuple[Credential, str]:
         """Return the user's credential, and the password in the spelling that is stored."""
-        username = trim(request.username)  # no user has white space in its name, but a Secret may end with a line break
+        username = trim(request.username)  # User names have no whitespace, but a Secret may end with a newline.
         credential = self._credentials.of(username)
         password = await self._credentials.find_right(call, username, request.password, credential)
         if credential is None or password is None:
@@ -71,9 +71,9 @@ class SessionMethods:
         return credential, password
 
     async def _open(self, call: Call, credential: Credential, began_ms: int, token: str, *, is_in_log: bool) -> bool:
-        """Open a session and return True; False: the password was changed meanwhile, so it must be checked again.
+        """Open a session. Return False if the password has changed in the meantime and must be verified again.
 
-        `is_in_log`: it is kept in the log although there may be a store.
+        `is_in_log` keeps the session in the log even if a session store is configured.
         """
         older_hash = _older_token_hash(call, credential.username)
         if self._stored is not None and self._stored.is_in_use and not is_in_log:
@@ -97,7 +97,7 @@ class SessionMethods:
 
 
 def _older_token_hash(call: Call, username: str) -> bytes:
-    """Return the hash of the token to resume, if the caller shows an older pair of the same user (S-6)."""
+    """Return the hash of the token to resume, if the caller sent an older token of the same user (S-6)."""
     if call.headers.get(USERNAME_KEY) != username:
         return _NO_TOKEN
     token = call.headers.get(TOKEN_KEY)

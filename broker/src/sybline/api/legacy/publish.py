@@ -1,6 +1,6 @@
-"""SubmitMessage and SubmitBatchedMessages: one log entry each, bodies passed on as they came (P-1 to P-8).
+"""SubmitMessage and SubmitBatchedMessages. Each call becomes one log entry, with unchanged bodies (P-1 to P-8).
 
-Every message passes here, so speed matters: one pass over a batch, and no further object for each message.
+This is on the hot path: it makes one pass over a batch and allocates no extra per-message objects.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ _SHORTAGE_TEXTS: Final = {
 
 
 class Publishing:
-    """The methods of producers."""
+    """The publish methods."""
 
     def __init__(self, parts: ApiParts, gate: Gate) -> None:
         self._log = parts.log
@@ -48,7 +48,7 @@ class Publishing:
         return await self._publish(call, one_message(request), Action.SUBMIT_MESSAGE)
 
     async def submit_batch(self, call: Call, request: mq_pb2.BatchMessages) -> bytes:
-        """Publish all messages or none. An empty batch is OK and writes nothing (P-4)."""
+        """Publish a batch atomically. An empty batch succeeds and writes nothing (P-4)."""
         messages = request.messages
         check_batch_count(len(messages))
         if not messages:
@@ -60,7 +60,7 @@ class Publishing:
         return await self._publish(call, content, Action.SUBMIT_BATCHED_MESSAGES)
 
     async def _read_large_batch(self, messages: Sequence[mq_pb2.MessageInfo]) -> Content:
-        """Read a batch in parts, so that other calls go on. Any session may send one: permission is checked later."""
+        """Read a batch in slices, yielding to other calls. Any session can get here: authorization comes later."""
         reader = BatchReader(self._body_bytes_max)
         for start in range(0, len(messages), limits.MESSAGES_READ_AT_ONCE):
             reader.read(messages[start : start + limits.MESSAGES_READ_AT_ONCE])
@@ -93,7 +93,7 @@ class Publishing:
         return OK_STATUS
 
     async def _is_repeat(self, call: Call, command: Enqueue) -> bool:
-        """Return whether the command is a repeat that is stored already. Then it is OK even without room (P-1).
+        """Return whether the command duplicates a stored one. A duplicate succeeds even under backpressure (P-1).
 
         Raises:
             CallError: its idempotency key was used for other content.
@@ -108,9 +108,9 @@ class Publishing:
 
 
 def refuse_messages(log: ReplicatedLog) -> CallError | None:
-    """Return why this cluster takes no messages now; None: it takes them. Consumers go on in any case.
+    """Return the error that blocks publishes now, or None. Consumers are never blocked.
 
-    A new cluster waits for its voters. Later, the leader or too many members may be short of disk or memory (Z-5).
+    A new cluster waits for its voters. Later, the leader or too many members may have a disk or memory alarm (Z-5).
     """
     awaited = log.voters_awaited()
     if awaited:

@@ -1,4 +1,4 @@
-"""The service MQ.MQEndpoints: its twenty methods by name (wire contract §2)."""
+"""The method table of MQ.MQEndpoints (wire contract §2)."""
 
 from typing import Any, Final
 

@@ -1,6 +1,6 @@
-"""Limits the memory for clients that read their answers slowly, or not at all.
+"""Limits the memory held for clients that read their responses slowly or not at all.
 
-A member keeps a few large answers for each session. The next fetch waits, and its messages stay in the log meanwhile.
+A member buffers only a few large responses per session. The next fetch waits, and its messages stay in the log.
 """
 
 import asyncio
@@ -13,17 +13,17 @@ from sybline.errors import DeadlinePassed
 
 
 class Readers:
-    """Counts the large answers on their way to each session."""
+    """Counts the large responses in flight to each session."""
 
     def __init__(self) -> None:
         # Only calls keep a reference to the semaphore of their session, so the last one removes it.
         self._places: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
 
     async def wait_for_place(self, call: Call) -> None:
-        """Return when the session may get one more large answer. It counts until the call has ended.
+        """Wait until the session may have another large response in flight. The slot is held until the call ends.
 
         Raises:
-            DeadlinePassed: the client did not read the earlier answers in time.
+            DeadlinePassed: the client did not read the earlier responses in time.
         """
         consumer = call.caller.consumer
         places = self._places.get(consumer)

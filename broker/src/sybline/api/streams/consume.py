@@ -1,7 +1,7 @@
-"""The method Consume of sybline.v1.Streams: messages out by credit, answers in by ranges (T-3 to T-5).
+"""Streams.Consume: delivers messages against credit, and receives acks and nacks as ranges (T-3 to T-5).
 
-Each stream opens a session of its own, so it is a consumer like any other, and leases are in the log. Leases are short
-and prolonged while the stream lives, so a member that dies keeps no message for long.
+Each stream opens its own session, so it is an ordinary consumer whose leases are in the log. Leases are short and are
+renewed while the stream is open, so a dead member does not hold messages for long.
 """
 
 import asyncio
@@ -44,24 +44,24 @@ from sybline.util.large_field import LargeField
 from sybline.util.tasks import note_outcome
 from sybline.v1 import streams_pb2 as pb
 
-LEASE_MS: Final = 15_000  # after the death of a member, its messages go to other consumers within so long
+LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
 RENEW_S: Final = 4.0
-DISK_S: Final = LEASE_MS / 1000  # in which the disk must bring the bodies of a lease; otherwise they go elsewhere
-FRAME_BYTES: Final = 1 * limits.MIB  # of bodies in one lease, at least one message
-CREDIT_MAX: Final = 10_000  # messages without an answer
-_ANSWERS_IN_HAND_MAX: Final = 64  # requests
-_CLOSE_S: Final = 2.0  # how long the end of a stream waits for the client, and until its session has ended
-_AGAIN_S: Final = 0.5  # until a command that was definitely not applied is proposed again
+DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
+FRAME_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
+CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
+_ANSWERS_IN_HAND_MAX: Final = 64  # The maximum number of requests with uncommitted acks.
+_CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
+_AGAIN_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
-_Answers = tuple["asyncio.Task[AnyReply]", ...]  # of one request, on their way into the log
+_Answers = tuple["asyncio.Task[AnyReply]", ...]  # The uncommitted acks and nacks of one request.
 
 
 class _Lease(NamedTuple):
-    """A Checkout whose messages were not sent to the client yet."""
+    """A Checkout whose messages have not been sent to the client yet."""
 
     reply: "asyncio.Future[AnyReply]"
-    amount: int  # it leases at most so many messages
-    is_early: bool  # it went into the log with the messages that it is to lease
+    amount: int  # The maximum number of messages that it leases.
+    is_early: bool  # Whether it was piggybacked on the publish of its messages.
 
 
 class ConsumeStream:
@@ -81,24 +81,24 @@ class ConsumeStream:
         self._queue = ""
         self._consumer = Caller("", b"")
         self._credit = 0
-        self._prefetch = 0  # credit and unacked messages when the client last granted credit
-        self._credit_bytes: int | None = None  # None: no limit
-        self._unanswered = 0  # messages that the client has
-        self._leases: deque[_Lease] = deque()  # in the order in which they were proposed
-        self._is_measuring = False  # messages leave, and the credit for bytes still contains theirs
+        self._prefetch = 0  # Credit plus unacked messages when the client last granted credit.
+        self._credit_bytes: int | None = None  # None means no limit.
+        self._unanswered = 0  # Messages that the client holds.
+        self._leases: deque[_Lease] = deque()  # In proposal order.
+        self._is_measuring = False  # Messages are being sent, and are not yet deducted from the byte credit.
         self._answers: deque[_Answers] = deque()
         self._answered = self._too_late = 0
-        self._is_read = False  # the client sends no more
-        self._is_keepalive_due = False  # the client has sent a keepalive, and waits for a response
-        self._ending = asyncio.Event()  # no further message is leased
+        self._is_read = False  # The client has half-closed the stream.
+        self._is_keepalive_due = False  # The client is waiting for the response to a keepalive.
+        self._ending = asyncio.Event()  # Once set, no more messages are leased.
         self._wake = asyncio.Event()
-        self._room = asyncio.Event()  # for further answers
+        self._room = asyncio.Event()  # Set when there is room for more acks.
 
     async def serve(self, ending: asyncio.Event) -> None:
-        """Deliver messages until the client ends the stream; once `ending` is set, only take answers.
+        """Deliver messages until the client closes the stream. Once `ending` is set, only accept acks and nacks.
 
         Raises:
-            CallError, SyblineError: the stream cannot go on.
+            CallError, SyblineError: the stream cannot continue.
         """
         self._ending = ending
         first = self._parse(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
@@ -106,7 +106,8 @@ class ConsumeStream:
         self._credit_bytes = 0 if first.credit_bytes else None
         check_queue_name(first.queue, field="queue")
         await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
-        if self._machine().version < Renew.since:  # refused with the members that are too old, or the version rises
+        # Proposing either raises the state version, or fails with the members that are too old.
+        if self._machine().version < Renew.since:
             await self._propose(Renew(self._call.caller, self._queue, LEASE_MS))
         tasks: list[asyncio.Task[None]] = []
         is_broken = False
@@ -117,7 +118,8 @@ class ConsumeStream:
             reading.add_done_callback(lambda _: self._end_reading())
             watching = asyncio.create_task(self._watch())
             keeping = asyncio.create_task(self._keep())
-            keeping.add_done_callback(lambda _: ending.set())  # it failed: nothing prolongs the leases any more
+            # It ends only by failing, and then nothing renews the leases.
+            keeping.add_done_callback(lambda _: ending.set())
             tasks += (reading, keeping, watching)
             for task in tasks:
                 task.add_done_callback(note_outcome)
@@ -128,7 +130,7 @@ class ConsumeStream:
             if keeping.done():
                 keeping.result()
         except (asyncio.CancelledError, grpc.aio.InternalError):
-            # The client is gone without a word, unless this member stops and cuts off what is still open.
+            # The connection broke, unless this member is shutting down and cancelled the stream itself.
             is_broken = not ending.is_set()
             raise
         finally:
@@ -142,27 +144,28 @@ class ConsumeStream:
             closing = asyncio.create_task(self._close(is_broken=is_broken))
             _closing.add(closing)
             closing.add_done_callback(_closing.discard)
-        # Messages are back when the client hears of the end; but while all members stop, nothing is committed any more.
+        # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
+        # whole cluster shuts down.
         await asyncio.wait((closing,), timeout=_CLOSE_S)
 
     async def _check_connection(self) -> None:
-        """Make sure that the client has ended the stream, and that its connection did not break.
+        """Distinguish a clean half-close from a broken connection.
 
-        gRPC ends the reading in both cases, and cancels this call only a moment after a connection broke. But a write
-        fails at once then. So a message that kills its consumers is a failed attempt each time (N-5).
+        gRPC reports EOF in both cases, and cancels the call only shortly after a connection breaks. A write fails
+        immediately, though. This ensures that a poison message counts a failed attempt for each crash (N-5).
 
         Raises:
             InternalError: the connection is broken.
         """
-        with suppress(TimeoutError):  # the client does not read
+        with suppress(TimeoutError):  # The client is not reading.
             async with asyncio.timeout(_CLOSE_S):
                 await self._call.context.write(b"")
 
     # --- the consumer ---
     async def _open_consumer(self) -> None:
-        """Open the session that leases for this stream. No client gets its token."""
+        """Open the session that holds this stream's leases. No client receives its token."""
         credential = self._machine().credential(self._call.caller.user)
-        epoch = 0 if credential is None else credential.epoch  # refused then: the user is gone
+        epoch = 0 if credential is None else credential.epoch  # If the user was deleted, the command is rejected.
         command = OpenSession(
             self._call.caller.user, epoch, hash_token(new_token()), new_consumer(), limits.STREAM_SESSION_MS
         )
@@ -173,27 +176,28 @@ class ConsumeStream:
 
     async def _watch(self) -> None:
         await self._ending.wait()
-        self._ready.forget(self._queue, self._wake)  # otherwise this stream is woken in place of one that delivers
-        self._ready.look()  # it may have been woken just now
+        # Otherwise this stream could be woken in place of one that still delivers.
+        self._ready.forget(self._queue, self._wake)
+        self._ready.look()  # It may have just been woken.
         self._wake.set()
 
     async def _keep(self) -> None:
-        """Prolong the leases. Bring no further message once the session that began this, or the leader, is gone."""
+        """Renew the leases periodically. Stop delivering once the caller's session or the leader is gone."""
         while True:
             await asyncio.sleep(RENEW_S)
-            # A member that is cut off from the others never hears of a new message.
+            # A partitioned member would never learn of a new message.
             if not (self._may_fetch() and await self._log.wait_for_leader(deadline_s=limits.LEADER_WAIT_S)):
                 self._ending.set()
             if self._unanswered:
-                with suppress(SyblineError):  # the next one may succeed, and otherwise the leases end
+                with suppress(SyblineError):  # The next renewal may succeed; otherwise the leases expire.
                     await self._log.propose(Renew(self._consumer, self._queue, LEASE_MS), deadline_s=RENEW_S)
 
     def _may_fetch(self) -> bool:
-        """Return whether the session that began this stream lives and may fetch. Its consumer may answer either way."""
+        """Return whether the caller's session is still valid and may consume. Acks are accepted either way."""
         return self._machine().authorise(self._call.caller, Action.GET_MESSAGES, (self._queue,)) is None
 
     async def _close(self, *, is_broken: bool) -> None:
-        with suppress(SyblineError):  # the session, and the leases before it, end by themselves
+        with suppress(SyblineError):  # Otherwise the leases, and then the session, expire.
             await self._propose(CloseSession(self._consumer, is_broken))
 
     async def _propose(self, command: AnyCommand) -> AnyReply:
@@ -201,9 +205,9 @@ class ConsumeStream:
         return await log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     async def _propose_patiently(self, command: AnyCommand) -> AnyReply:
-        """Replicate a command. While there is no leader or no room for it, try for as long as the leases last.
+        """Replicate a command, retrying for up to one lease period while there is no leader or it is overloaded.
 
-        Otherwise each pause of the cluster would end all streams, and their messages would be delivered again.
+        Otherwise every pause of the cluster would end all streams and cause redeliveries.
         """
         ends_s = self._clock.monotonic_s() + LEASE_MS / 1000
         while True:
@@ -214,7 +218,7 @@ class ConsumeStream:
                     raise
             await asyncio.sleep(_AGAIN_S)
 
-    # --- what the client sends ---
+    # --- requests ---
     async def _read(self, request: pb.ConsumeRequest) -> None:
         while True:
             self._take(request)
@@ -270,7 +274,7 @@ class ConsumeStream:
         self._answers.append(replies)
         self._is_keepalive_due |= request.keepalive
 
-    # --- what it gets ---
+    # --- responses ---
     async def _deliver(self) -> None:
         is_told = False
         while not (self._is_read and not self._answers):
@@ -279,7 +283,7 @@ class ConsumeStream:
             response = self._confirm()
             deliveries = self._take_leased()
             self._is_measuring = self._credit_bytes is not None and bool(deliveries)
-            self._lease_ready()  # the next lease is on its way while these bodies leave
+            self._lease_ready()  # Pipeline the next lease while these bodies are sent.
             if deliveries:
                 await self._send(response, deliveries)
                 continue
@@ -291,7 +295,7 @@ class ConsumeStream:
             await self._wake.wait()
 
     def _confirm(self) -> pb.ConsumeResponse:
-        """Return a response with the answers that were stored since the last one."""
+        """Return a response that confirms the acks and nacks committed since the last one."""
         response = pb.ConsumeResponse()
         while self._answers and all(reply.done() for reply in self._answers[0]):
             replies = self._answers.popleft()
@@ -309,15 +313,15 @@ class ConsumeStream:
         return response
 
     def _free_credit(self) -> int:
-        """Return how many messages this stream can lease besides those that it is leasing."""
+        """Return the credit that is not reserved by leases in flight."""
         if self._ending.is_set() or self._is_read:
             return 0
         if self._credit_bytes is not None and (self._credit_bytes <= 0 or self._leases or self._is_measuring):
-            return 0  # how many bytes may follow is known when those of the last lease have left
+            return 0  # The remaining byte credit is known only after the last lease has been sent.
         return self._credit - sum(lease.amount for lease in self._leases)
 
     def _lease_ready(self) -> None:
-        """Lease the ready messages, or wait for some. One such lease at a time leaves most messages in few pieces."""
+        """Lease the ready messages, or wait for some. Only one such lease is in flight, to keep ranges contiguous."""
         free = self._free_credit()
         if free <= 0:
             return
@@ -333,7 +337,7 @@ class ConsumeStream:
         elif not self._may_fetch():
             self._ending.set()
         else:
-            # More may be ready when this is applied. But some credit stays, for messages that are published meanwhile.
+            # More may be ready by the time this is applied. Keep some credit for piggybacked leases, though.
             amount = min(free, max(ready, free // 2), limits.FETCH_AMOUNT_MAX)
             reply = asyncio.create_task(self._propose_patiently(self._checkout(amount)))
             self._expect(_Lease(reply, amount, is_early=False))
@@ -357,7 +361,7 @@ class ConsumeStream:
         self._leases.append(lease)
 
     def _take_leased(self) -> Sequence[Delivery]:
-        """Return the messages of the next lease that has some; (): there is none yet."""
+        """Return the messages of the next non-empty lease, or () if there is none yet."""
         while self._leases and self._leases[0].reply.done():
             deliveries = self._leased(self._leases.popleft())
             if deliveries:
@@ -369,7 +373,7 @@ class ConsumeStream:
             reply = lease.reply.result()
         except NotApplied:
             if lease.is_early:
-                return ()  # the messages are leased once they are ready
+                return ()  # The messages are leased once they are ready.
             raise
         if isinstance(reply, Refused):
             raise refusal(reply)
@@ -380,7 +384,8 @@ class ConsumeStream:
         return reply.deliveries
 
     async def _send(self, response: pb.ConsumeResponse, deliveries: Sequence[Delivery]) -> None:
-        gone = sum(each.count for each in deliveries)  # messages whose bodies were deleted meanwhile
+        # Ends up as the number of messages whose bodies were deleted in the meantime.
+        gone = sum(each.count for each in deliveries)
         deliveries, facts = self._machine().dead_letters(self._queue, deliveries)
         async for columns in self._bodies.read_columns(deliveries, within_s=DISK_S):
             gone -= sum(columns.counts)
@@ -389,11 +394,11 @@ class ConsumeStream:
             columns.fill(response, facts, self._clock.wall_ms() - self._log.now_ms())
             await self._call.context.write(_BODIES.encode(response, columns.bodies))
             response = pb.ConsumeResponse()
-        self._credit += gone  # the client cannot answer them
+        self._credit += gone  # The client never sees them, so it cannot ack them.
         self._unanswered = max(0, self._unanswered - gone)
 
 
-_closing: set["asyncio.Task[None]"] = set()  # of streams that broke; the loop alone would not keep them
+_closing: set["asyncio.Task[None]"] = set()  # The event loop holds only weak references to tasks.
 
 
 def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
@@ -416,7 +421,7 @@ def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
 
 
 def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
-    """Return the delay of each range of returned messages; (): there is none."""
+    """Return the delay of each nacked range, or () if none is delayed."""
     delays_ms, ids = request.return_delays_ms, request.returned.ids
     if not any(delays_ms):
         return ()

@@ -1,7 +1,7 @@
-"""The method Publish of sybline.v1.Streams: frames of messages in, cumulative confirms out (T-1, T-2).
+"""Streams.Publish: receives frames of messages and sends cumulative confirms (T-1, T-2).
 
-A frame becomes one command (`publish_frame.py`). Frames are proposed in order, up to FRAMES_IN_HAND_MAX and
-FRAMES_IN_HAND_BYTES_MAX at a time; then the stream is not read, so its client waits.
+Each frame becomes one command (`publish_frame.py`). Frames are proposed in order. At FRAMES_IN_HAND_MAX or
+FRAMES_IN_HAND_BYTES_MAX in flight, the stream is no longer read, which applies backpressure to the client.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ class _Frame:
         self.answer: asyncio.Future[AnyReply]
 
     def refusals(self, reply: AnyReply) -> list[RefusedMessages]:
-        """Return all messages that are not stored, in order."""
+        """Return all rejected messages, in order."""
         if not isinstance(reply, PartlyEnqueued):
             return self.refused
         reasons = {each.key_number: refusal(each.refused) for each in reply.keys}
@@ -75,17 +75,17 @@ class PublishStream:
         self._body_bytes_max = parts.body_bytes_max
         self._call = call
         self._frames: deque[_Frame] = deque()
-        self._last = 0  # sequence of the last message that was read
-        self._confirmed = 0  # … and of the last one that is stored
-        self._news = asyncio.Event()  # a frame was read, or no further one is
+        self._last = 0  # The sequence number of the last message that was read.
+        self._confirmed = 0  # The sequence number of the last message that was confirmed.
+        self._news = asyncio.Event()  # Set when a frame was read, or reading has ended.
         self._room = asyncio.Event()
-        self._is_read = False  # no further frame comes
+        self._is_read = False  # No more frames will be read.
 
     async def serve(self, ending: asyncio.Event) -> None:
-        """Take frames until the client or `ending` ends the stream, and confirm all that were taken.
+        """Accept frames until the client or `ending` ends the stream, and confirm all accepted frames.
 
         Raises:
-            CallError, SyblineError: the stream cannot go on. Messages without a confirm have to be sent again.
+            CallError, SyblineError: the stream cannot continue. The client must resend unconfirmed messages.
         """
         reading = asyncio.create_task(self._read())
         reading.add_done_callback(note_outcome)
@@ -103,10 +103,10 @@ class PublishStream:
                 frame.answer.cancel()
 
     def _end_reading(self) -> None:
-        """Take no further frame.
+        """Stop accepting frames.
 
-        The read that is under way is not cancelled, because gRPC never frees a frame that arrives after that. It ends
-        with the call.
+        The pending read is not cancelled, because gRPC would leak a frame that arrives afterwards. It ends with the
+        call.
         """
         self._is_read = True
         self._news.set()
@@ -118,7 +118,7 @@ class PublishStream:
             if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
                 return
             self._take(raw)
-            del raw  # up to 4 MiB, and the next frame may come much later
+            del raw  # It holds up to 4 MiB, and the next frame may come much later.
             while self._is_full() and not self._is_read:
                 self._room.clear()
                 await self._room.wait()
@@ -164,7 +164,7 @@ class PublishStream:
         self._news.set()
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
-        """Return the number of the frame's first message."""
+        """Validate the producer and sequence, and return the sequence number of the frame's first message."""
         if len(request.producer) > PRODUCER_BYTES_MAX:
             text = "producer of {} bytes exceeds the limit of {}"
             raise invalid("producer", text, len(request.producer), PRODUCER_BYTES_MAX)
@@ -184,7 +184,7 @@ class PublishStream:
                     reply = self._reply_to(frames[0])
                 except (CallError, SyblineError):
                     if confirmed:
-                        break  # the client first needs the answers for stored messages
+                        break  # Confirm the stored messages before failing.
                     raise
                 frame = frames.popleft()
                 refused += frame.refusals(reply)
@@ -194,7 +194,7 @@ class PublishStream:
                 self._room.set()
                 await self._call.context.write(_encode(confirmed, refused))
             elif frames:
-                with suppress(SyblineError):  # `_reply_to` raises it
+                with suppress(SyblineError):  # `_reply_to` raises it.
                     await frames[0].answer
             else:
                 self._news.clear()
@@ -206,14 +206,15 @@ class PublishStream:
         if not isinstance(reply, Refused):
             return reply
         if reply.reason is Reason.FRAME_MISSING and self._confirmed:
-            # The frame overtook the first one of its producer, which had to be proposed again while the leader changed.
-            # Members know the producer by now. Otherwise the client would send under another name what may be stored.
+            # This frame overtook the producer's first one, which was proposed again during a leader change. The cluster
+            # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
+            # could create duplicates.
             reply = Refused(reply.reason, values=(self._confirmed, *reply.values[1:]))
         raise refusal(reply)
 
 
 def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
-    """Return whether a frame holds one message and nothing else. The body limit applies to it, not that of frames."""
+    """Return whether a frame holds exactly one message, in which case the body limit replaces the frame limit."""
     if len(request.sizes) != 1 or len(request.routing_keys) != 1:
         return False
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES

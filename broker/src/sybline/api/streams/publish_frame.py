@@ -1,7 +1,7 @@
-"""The content of one frame of a publish stream: its columns, checked, and what of it goes into the log.
+"""Validates the columns of a publish frame and converts them to the content of a log entry.
 
-A frame costs hardly more with many messages than with few, because its columns are checked and joined in C. A message
-that is malformed by itself is refused alone (T-1); columns that do not fit together end the stream.
+The cost barely grows with the number of messages, because the columns are checked and joined in C. An invalid message
+is rejected individually (T-1), while inconsistent columns end the stream.
 """
 
 from array import array
@@ -21,45 +21,45 @@ from sybline.state_machine.sizes import OWN_SIZES
 from sybline.util.binary import NUMBERS, column_bytes
 from sybline.v1 import streams_pb2 as pb
 
-_ROW_MESSAGES: Final = 8  # with fewer messages in each row, their sizes take less room one by one
+_ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.
 _key_number = attrgetter("key_number")
 _size_bytes = attrgetter("size_bytes")
-ROUTING_KEYS_MAX: Final = 1_000  # of a frame: members keep the refusals of the latest frames, one for each key
+ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
 class RefusedMessages(NamedTuple):
-    """Messages of a frame that are not stored."""
+    """A range of rejected messages."""
 
-    first: int  # sequence
+    first: int  # The sequence number of the first message.
     messages: int
     why: CallError
 
 
 class FrameContent(Struct, frozen=True):
-    """A frame that was read."""
+    """A parsed frame."""
 
     keys: tuple[str, ...]
-    rows: list[EnqueueRun]  # as they came
-    refused: list[RefusedMessages]  # malformed ones, in order; the state machine does not get them
-    runs: list[EnqueueRun]  # the others, as they are stored
-    own_sizes: bytes  # column: see `EnqueueFrame.sizes`
+    rows: list[EnqueueRun]  # As received.
+    refused: list[RefusedMessages]  # The invalid messages, in order. They are not proposed.
+    runs: list[EnqueueRun]  # The valid messages, as they are stored.
+    own_sizes: bytes  # See `EnqueueFrame.sizes`.
     bodies: memoryview
     headers: HeaderColumns
 
 
 class _Headers(NamedTuple):
-    """The headers of a frame, encoded, and why a set is refused."""
+    """The encoded header sets of a frame, and the errors of the invalid ones."""
 
     sets: list[bytes]
-    errors: dict[int, CallError]  # by place in `sets`
-    numbers: Sequence[int]  # of each row: place in `sets`
+    errors: dict[int, CallError]  # Keyed by the index into `sets`.
+    numbers: Sequence[int]  # Each row's index into `sets`.
 
 
 def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_bytes_max: int) -> FrameContent:
-    """Return the content of a frame with these bodies, whose first message has the sequence `first`.
+    """Parse a frame whose first message has the sequence number `first`.
 
     Raises:
-        CallError: the columns do not describe messages.
+        CallError: the columns are inconsistent.
     """
     keys = tuple(request.routing_keys[:])
     _check_keys(keys)
@@ -79,7 +79,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
 
 
 def _check_keys(keys: Sequence[str]) -> None:
-    """Refuse keys that take too much memory. The state machine refuses unknown ones, each by itself."""
+    """Reject keys that would take too much memory. The state machine rejects unknown keys individually."""
     if len(keys) > ROUTING_KEYS_MAX:
         raise invalid("routing_keys", "frame of {} routing keys exceeds the limit of {}", len(keys), ROUTING_KEYS_MAX)
     longest = max(map(len, keys), default=0)
@@ -89,7 +89,7 @@ def _check_keys(keys: Sequence[str]) -> None:
 
 
 def _read_rows(request: pb.PublishRequest, bodies_bytes: int) -> list[EnqueueRun]:
-    sizes = request.sizes[:]  # as lists, because protobuf's columns are slow to read again and again
+    sizes = request.sizes[:]  # Copy to lists, because repeated reads of protobuf fields are slow.
     rows = len(sizes)
     numbers = request.key_numbers[:] or [0] * rows
     counts = request.counts[:] or [1] * rows
@@ -134,7 +134,7 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
         raise invalid("headers", "headers of {} bytes exceed the limit of {}", size, limits.HEADERS_BYTES_MAX)
     if "" in texts or "" in data:
         raise invalid("headers", "a header must have a name")
-    if size > limits.HEADER_NAME_BYTES_MAX:  # otherwise all names are short, and there are few
+    if size > limits.HEADER_NAME_BYTES_MAX:  # A smaller set cannot have too many names or too long a name.
         if len(texts) + len(data) > limits.HEADERS_MAX:
             text = "{} headers of a message exceed the limit of {}"
             raise invalid("headers", text, len(texts) + len(data), limits.HEADERS_MAX)
@@ -148,7 +148,7 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
             raise invalid("headers", "header {} has two values", twice)
 
 
-# --- messages that are refused ---
+# --- rejected messages ---
 def _refuse_messages(
     first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, body_bytes_max: int
 ) -> list[RefusedMessages]:
@@ -180,7 +180,7 @@ def _refuse_row(size: int, at: int, headers: _Headers | None, body_bytes_max: in
 
 
 def _kept_rows(first: int, rows: Sequence[EnqueueRun], refused: Sequence[RefusedMessages]) -> list[int]:
-    """Return the places of the rows that are not refused."""
+    """Return the indexes of the rows that are not rejected."""
     gone = {each.first for each in refused}
     firsts = accumulate((row.count for row in rows), initial=first)
     return [at for at, first in zip(range(len(rows)), firsts, strict=False) if first not in gone]
@@ -199,7 +199,7 @@ def _bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]
 
 
 def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:
-    """Return rows as runs, as few as possible, and the sizes of messages that share a run but no size."""
+    """Merge rows into as few runs as possible. Also return the per-message sizes of runs with mixed sizes."""
     if len(rows) == 1:
         return [rows[0]], b""
     runs: list[EnqueueRun] = []

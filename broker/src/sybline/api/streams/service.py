@@ -1,4 +1,4 @@
-"""The service sybline.v1.Streams: streams that live until the client, their age or a stop of the member ends them."""
+"""The service sybline.v1.Streams. A stream lasts until the client closes it, it ages out, or the member stops."""
 
 import asyncio
 import random
@@ -20,22 +20,22 @@ from sybline.api.waiters import LongCalls
 from sybline.state_machine.accounts.outside import is_outside
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
-_AGE_VARIES: Final = 0.1  # so that streams that began together do not end together
+_AGE_VARIES: Final = 0.1  # Jitter, so that streams that started together do not end together.
 _Serve = Callable[[Call, asyncio.Event], Awaitable[None]]
 
 
 def longest_stream_s(age_s: float) -> float:
-    """Return how long a stream may last: it ends at this age, but what it brought may still be answered."""
+    """Return the longest lifetime of a stream: its maximum age plus the time to ack its last messages."""
     return (1 + _AGE_VARIES) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 
 class StreamsService(grpc.GenericRpcHandler):
-    """Finds the handler of a stream by its path, and ends streams at their age."""
+    """Finds the handler of a stream by its path, and enforces the maximum stream age."""
 
     def __init__(
         self, parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, long_calls: LongCalls, *, age_s: float
     ) -> None:
-        """`age_s`: after so long, give or take a tenth, a stream ends; clients open another one."""
+        """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""
         self._parts = parts
         self._gate = gate
         self._bodies = bodies
@@ -50,7 +50,7 @@ class StreamsService(grpc.GenericRpcHandler):
         }
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
-        """Return the handler of a call; None: not of this service."""
+        """Return the handler of a call, or None if it is for another service."""
         return self._handlers.get(handler_call_details.method)
 
     def _until_ended(self, serve: _Serve) -> Callable[[Call], Awaitable[None]]:
@@ -60,7 +60,7 @@ class StreamsService(grpc.GenericRpcHandler):
                 raise refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
             with self._long_calls.opened(call.caller.user) as ending:
                 age_s = self._age_s * random.uniform(1 - _AGE_VARIES, 1 + _AGE_VARIES)
-                if is_outside(call.caller.consumer):  # the state machine does not know when its token ends
+                if is_outside(call.caller.consumer):  # The state machine does not know when its token expires.
                     left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
                     age_s = min(age_s, left_ms / 1000)
                 timer = asyncio.get_running_loop().call_later(age_s, ending.set)
