@@ -55,6 +55,9 @@ nav:
       - kubernetes.md
       - operations/README.md
       - operations/install.md
+      - operations/monitoring.md
+      - operations/troubleshooting.md
+      - operations/failover.md
       - operations/upgrade.md
       - operations/scale.md
       - operations/storage.md
@@ -68,6 +71,7 @@ nav:
       - operations/gitops.md
       - operations/operator.md
       - operations/uninstall.md
+      - operations/without-kubernetes.md
   - Reference:
       - reference/python.md
       - reference/commands.md

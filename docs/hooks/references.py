@@ -61,7 +61,7 @@ def on_page_markdown(markdown: str, **_: object) -> str:
 def _table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     def cell(value: object) -> str:
         parts = " ".join(str(value).split()).split("`")
-        parts[::2] = [part.replace("<", "&lt;").replace("|", "\\|") for part in parts[::2]]  # outside code spans
+        parts[::2] = [re.sub(r"([|\[])", r"\\\1", part).replace("<", "&lt;") for part in parts[::2]]  # outside code
         return "`".join(parts)
 
     return "\n".join(f"| {' | '.join(map(cell, row))} |" for row in (head, ["---"] * len(head), *rows))

@@ -1,4 +1,4 @@
-"""Run the simulator from the command line: `python -m tests.simulation.run --runs 1000`, see docs/internals/testing.md."""
+"""Runs the simulator: `python -m tests.simulation.run --runs 1000`, see docs/internals/testing.md."""
 
 import argparse
 import gc
