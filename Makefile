@@ -152,8 +152,7 @@ bench: sync  ## throughput, latency, failover and memory beside raw limits of th
 bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, at most 12 minutes; SECONDS=1 a figure, ONLY="names"
 	$(BIN)/python -m tests.bench.peers $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
 
-examples: sync  ## the programs of docs/examples: written into their pages, built, and run against a member
-	$(BIN)/python -m tests.examples.pages
+examples: sync  ## the programs of docs/examples: built and run against a member
 	$(BIN)/pytest --durations=3 tests/examples
 
 docs: sync  ## build the manual into build/site; a broken link is an error

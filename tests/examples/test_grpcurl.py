@@ -21,7 +21,6 @@ async def test_a_message_is_published_and_queues_are_listed_with_grpcurl(tmp_pat
             "export SYB_PASSWORD=$(cat dev_data/admin-password)",
             "sybline queues create orders --server localhost:2221",
             session("docs/clients.md", "grpcurl -plaintext localhost:2221 list"),
-            session("docs/administration.md", "grpcurl -plaintext -H"),
         )
         printed = await type_in("\n".join(lines), cluster[1], tmp_path)
     assert "sybline.v1.Queues\n" in printed

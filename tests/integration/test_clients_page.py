@@ -36,17 +36,12 @@ def programs(page: str) -> list[str]:
     return [block for block in blocks if "sybline.connect(" in block]
 
 
-@pytest.mark.parametrize(
-    ("page", "count"), [("README.md", 1), ("docs/clients.md", 1), ("docs/clients/migration.md", 2)]
-)
-async def test_the_programs_of_the_documents_work(cluster: Cluster, tmp_path: Path, page: str, count: int) -> None:
-    found = programs(page)
-    assert len(found) == count
-    for program in found:
-        program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
-        program = program.replace('username="shop", password="password"', f'username="{ADMIN}"')
-        (tmp_path / "client.py").write_text(program)
-        assert await run(tmp_path, "client.py") == "b'hello'\n"
+@pytest.mark.parametrize("page", ["README.md", "docs/getting-started.md"])
+async def test_the_programs_of_the_documents_work(cluster: Cluster, tmp_path: Path, page: str) -> None:
+    [program] = programs(page)
+    program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
+    (tmp_path / "client.py").write_text(program)
+    assert await run(tmp_path, "client.py") == "b'hello'\n"
 
 
 async def test_the_generated_client_of_the_documents_works(cluster: Cluster, tmp_path: Path) -> None:
@@ -62,7 +57,7 @@ async def test_the_generated_client_of_the_documents_works(cluster: Cluster, tmp
 
 
 async def test_a_program_with_the_role_of_the_documents_may_do_what_they_advise(cluster: Cluster) -> None:
-    page = (ROOT / "docs/administration.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/security.md").read_text(encoding="utf-8")
     role = re.search(r"```json\n(.*?)```", page, flags=re.DOTALL)
     assert role is not None
     async with Client(cluster.addresses[0]) as admin:

@@ -46,14 +46,15 @@ async def test_an_administrator_types_the_page_from_top_to_bottom(member: Member
     (tmp_path / "admin.txt").write_text(ADMIN_PASSWORD)
     printed = await type_in(f"sybline login --server {member.address} --password-file admin.txt", member, tmp_path)
     assert "is logged in" in printed
-    for beginning, wanted in (
-        ("sybline queues create", "two"),
-        ("sybline queues peek orders-dlq", "0 messages deleted"),
-        ("sybline users add shop", "yes: user 'shop' may do it"),
-        ("sybline roles put workers", "only shop may publish; only role:workers may consume"),
-        ("sybline definitions export", "nothing to change"),
+    for page, beginning, wanted in (
+        ("docs/getting-started.md", "sybline publish", "hello\nworld\n"),
+        (PAGE, "sybline queues create", "two"),
+        ("docs/dead-letters.md", "sybline queues peek orders-dlq", "0 messages deleted"),
+        ("docs/security.md", "sybline users add shop", "yes: user 'shop' may do it"),
+        ("docs/security.md", "sybline roles put workers", "only shop may publish; only role:workers may consume"),
+        (PAGE, "sybline definitions export", "nothing to change"),
     ):
-        lines = session(PAGE, beginning)
+        lines = session(page, beginning)
         for asked, answered in ANSWERS.items():
             lines = lines.replace(asked, answered)
         assert wanted in await type_in(lines, member, tmp_path)

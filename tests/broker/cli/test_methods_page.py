@@ -16,13 +16,13 @@ from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.cluster import ROOT
 
-PAGE: Final = (ROOT / "docs/methods.md").read_text(encoding="utf-8")
+PAGE: Final = (ROOT / "docs/rest.md").read_text(encoding="utf-8")
 Row = tuple[list[str], str, str]  # methods, command, rest of the line
 
 
 def rows(service: str) -> list[Row]:
     """Return the rows of the table of a service."""
-    section = PAGE.split(f"\n## {service}\n")[1].split("\n## ")[0]
+    section = PAGE.split(f"\n### {service}\n")[1].split("\n##")[0]
     cells = [line.strip("|").split("|", 2) for line in section.splitlines() if line.startswith("| `")]
     return [(re.findall(r"`(\w+)`", each[0]), each[1].strip(" `"), "".join(each[2:])) for each in cells]
 
@@ -50,9 +50,8 @@ def test_the_page_names_each_route_of_the_original_with_its_method() -> None:
 
 
 def test_the_page_of_rest_names_each_short_route_with_its_method() -> None:
-    page = (ROOT / "docs/rest.md").read_text(encoding="utf-8")
     for route in PATH_ROUTES:
-        [row] = [line for line in page.splitlines() if line.startswith(f"| `{route.method} {route.path}`")]
+        [row] = [line for line in PAGE.splitlines() if line.startswith(f"| `{route.method} {route.path}`")]
         assert f"`{route.call.replace('.', '/')}`" in row
 
 

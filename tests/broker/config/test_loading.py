@@ -443,7 +443,7 @@ def test_clients_share_an_address_in_a_pod_unless_the_settings_say_otherwise() -
 
 def test_every_variable_of_earlier_versions_is_documented() -> None:
     document = (ROOT / "docs/configuration.md").read_text(encoding="utf-8")
-    table = document[document.index("## Variables of earlier versions") :]
+    table = document[document.index("## Variables of the original Sybline") :]
     assert [name for name in sorted(NAMES) if f"`{name}`" not in table] == []
 
 
