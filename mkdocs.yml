@@ -43,13 +43,28 @@ markdown_extensions:
   - toc: {permalink: true, slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}}
 nav:
   - Guide:
+      - index.md
+      - getting-started.md
+      - queues.md
+      - publishing.md
+      - consuming.md
+      - dead-letters.md
+  - Clients:
       - clients.md
       - celery.md
+      - clients/go.md
+      - clients/java.md
+      - clients/node.md
+      - clients/calls.md
       - rest.md
-      - console.md
+      - clients/migration.md
+  - Administration:
       - administration.md
-      - configuration.md
+      - console.md
+      - security.md
       - tls.md
+      - configuration.md
+      - sizing.md
       - performance.md
   - Kubernetes and operations:
       - kubernetes.md
@@ -80,6 +95,8 @@ nav:
       - reference/metrics.md
       - reference/limits.md
       - reference/crd.md
+      - aliases.md
+      - glossary.md
   - Internals:
       - internals/replication.md
       - internals/membership.md
