@@ -104,7 +104,7 @@ async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -
     await expect(page.get_by_text("routing keys: eu, us")).to_be_visible()
     await page.get_by_role("button", name="Limits").click()
     await fill(page, "Change", "The new limits hold.", messages="7")
-    await expect(page.get_by_text("Holds 7 messages at most")).to_be_visible()
+    await expect(page.get_by_text("Max messages: 7")).to_be_visible()
     await page.get_by_role("button", name="Access").click()
     await fill(page, "Save", "The lists hold from now on.", producers="ann\nrole:auditor")
     await page.reload()

@@ -162,7 +162,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
 @pytest.mark.parametrize(
     ("content", "text"),
     [
-        ("queues: {q: {size: 5}}", "queues: q: 'size' is unknown; known are routing_keys, messages"),
+        ("queues: {q: {size: 5}}", "queues: q: 'size' is unknown; known are routing_keys, max_messages"),
         ("queues: {q: {messages: many}}", "queues: q: messages: 'many' is not a whole number"),
         ("queues: {q: {messages: -5}}", "queues: q: messages: -5 is not allowed; allowed: 1 to 4294967295"),
         ("queues: {q: {messages: 0}}", "queues: q: messages: 0 is not allowed"),

@@ -20,7 +20,7 @@ async def test_settings_are_shown_set_and_reset(api: Api, typed: Typed) -> None:
     status, shown = await typed("settings reset queues.lease_s")
     assert (status, "60" in shown) == (0, False)
     assert api.parts.settings.lease_ms() == 300_000
-    assert api.parts.settings.queue_limits()[0] == 5, "reset resets what it names"
+    assert api.parts.settings.queue_defaults().max_messages == 5, "reset resets what it names"
 
 
 async def test_what_is_wrong_is_named_and_nothing_is_changed(api: Api, typed: Typed) -> None:
@@ -36,4 +36,4 @@ async def test_what_is_wrong_is_named_and_nothing_is_changed(api: Api, typed: Ty
             status, said = int(ended.code or 0), text
         assert status != 0
         assert text in said
-    assert api.parts.settings.queue_limits()[0] == 100_000
+    assert api.parts.settings.queue_defaults().max_messages == 100_000

@@ -9,6 +9,7 @@ from typing import Final
 import structlog
 
 from sybline.api.call import Call
+from sybline.queue_options import QueueOptions
 from sybline.state_machine import commands
 from sybline.state_machine.replies import AnyReply, Refused
 
@@ -58,8 +59,19 @@ def note_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> No
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _SHOWN if (value := getattr(command, name, None))}
+    changed |= _describe_queue(command)
     outcome = {"refused": reply.reason.value} if isinstance(reply, Refused) else {}
     _note(call, type(command).__name__, **changed, **outcome)
+
+
+def _describe_queue(command: commands.AnyCommand) -> dict[str, int]:
+    """Return every option that a command gives a queue, with 0 for no limit."""
+    if isinstance(command, commands.DeclareQueue):
+        options = QueueOptions.from_stored(command, dead_letters=command.dead_letter)
+        return {**options.specified(), "dead_letters": command.dead_letter}
+    if isinstance(command, commands.ConfigureQueue):
+        return QueueOptions.from_stored(command, dead_letters=False).specified()
+    return {}
 
 
 def note_password_hashes(call: Call, usernames: Sequence[str]) -> None:

@@ -10,6 +10,7 @@ from sybline.api.polls import PollMemory
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
+from sybline.queue_options import QueueOptions
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.machine import StateMachine
 
@@ -58,7 +59,7 @@ class SettingsOfCluster(Protocol):
 
     def lease_ms(self) -> int: ...
 
-    def queue_limits(self) -> tuple[int, int, int]: ...
+    def queue_defaults(self) -> QueueOptions: ...
 
     def listed(self) -> Sequence[CommonSetting]: ...
 

@@ -8,6 +8,7 @@ from sybline.api.polls import PollMemory
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
+from sybline.queue_options import DEFAULTS, QueueOptions
 from sybline.replication.lone_log import LoneLog
 
 _CLUSTER_ID: Final = "test"
@@ -41,8 +42,8 @@ class FixedSettings:
     def lease_ms(self) -> int:
         return limits.LEASE_RENEWAL_MS_MAX
 
-    def queue_limits(self) -> tuple[int, int, int]:
-        return limits.QUEUE_MESSAGES_DEFAULT, -1, 0
+    def queue_defaults(self) -> QueueOptions:
+        return DEFAULTS
 
     def listed(self) -> tuple[CommonSetting, ...]:
         return ()

@@ -17,7 +17,6 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 
 TIMEOUT_S: Final = 20.0  # of a call; enough for a leader election
-QUEUE_SIZE: Final = 1_000_000
 
 urls.extend_kombus_parser()
 if find_spec("celery") is not None:
@@ -46,7 +45,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.temporary: dict[str, bool] = {}  # auto-delete queues that this connection declared; True: durable
         self.shared: SharedBroker
         self.timeout_s = TIMEOUT_S
-        self.queue_size = QUEUE_SIZE
+        self.queue_size: int | None = None  # None: the cluster's default
 
     @property
     def broker(self) -> BlockingBroker:
@@ -64,7 +63,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         options = self.client.transport_options
         timeout_name = "timeout" if "timeout" in options else "patience_s"
         self.timeout_s = _positive(options, timeout_name, TIMEOUT_S, (int, float))
-        self.queue_size = _positive(options, "queue_size", QUEUE_SIZE, (int,))
+        if "queue_size" in options:
+            self.queue_size = _positive(options, "queue_size", 0, (int,))
         tls = _load_tls(self.client.ssl) if self.client.ssl else None
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls)
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)

@@ -9,10 +9,9 @@ import warnings
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Unpack
 from weakref import finalize
 
-from sybline import limits
 from sybline.client import compat, forks
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
 from sybline.client.errors import BrokerError, ClosedError
@@ -22,6 +21,7 @@ from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
+from sybline.queue_options import QueueKeywords
 
 if TYPE_CHECKING:
     from sybline.client.broker import Broker
@@ -223,27 +223,17 @@ class BlockingBroker(compat.BrokerAliases):
         consumer = self._here.consume(queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes)
         return BlockingConsumer(self._loop, consumer, self)
 
-    @compat.accepts("size", "retry_limit")
     def create_queue(
         self,
         name: str,
         *,
         key: str = "",
-        max_messages: int = limits.QUEUE_MESSAGES_DEFAULT,
-        max_attempts: int = 0,
         dead_letters: bool = False,
         timeout: float | None = None,
+        **options: Unpack[QueueKeywords],
     ) -> None:
-        """Create a queue, unless the same one exists, as `Broker.create_queue` does."""
-        self._loop.run(
-            self._here.create_queue,
-            name,
-            key=key,
-            max_messages=max_messages,
-            max_attempts=max_attempts,
-            dead_letters=dead_letters,
-            timeout=timeout,
-        )
+        """Create a queue unless it exists with these options. See `Broker.create_queue`."""
+        self._loop.run(self._here.create_queue, name, key=key, dead_letters=dead_letters, timeout=timeout, **options)
 
     def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages, if there is one."""

@@ -3,11 +3,11 @@
 import asyncio
 import os
 import warnings
-from collections.abc import Generator, Iterable
+from collections.abc import Awaitable, Generator, Iterable
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, Unpack
 from weakref import finalize
 
 import grpc
@@ -19,6 +19,7 @@ from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, PATIENCE_S, Connection, OpenChannel
 from sybline.client.consumer import Consumer, check_prefetch
+from sybline.client.declarations import declare_queue
 from sybline.client.errors import BrokerError, PublishError, is_passing, is_too_large, read_reason
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
@@ -27,6 +28,7 @@ from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout
+from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.util.text import trim
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
@@ -168,35 +170,44 @@ class Broker(compat.BrokerAliases):
         self._resources.subscriptions.add(subscription)
         return Consumer(subscription, self)
 
-    @compat.accepts("size", "retry_limit")
     async def create_queue(
         self,
         name: str,
         *,
         key: str = "",
-        max_messages: int = limits.QUEUE_MESSAGES_DEFAULT,
-        max_attempts: int = 0,
         dead_letters: bool = False,
         timeout: float | None = None,
+        **options: Unpack[QueueKeywords],
     ) -> None:
-        """Create a queue, unless the same one exists.
+        """Create a queue. It is not an error if the queue exists with the options that you specify.
+
+        A limit that you leave out has the cluster's default: the settings `queues.messages`, `queues.bytes` and
+        `queues.deliveries`.
 
         Args:
-            name: Its name.
-            key: Its routing key. Default: its name.
-            max_messages: With so many messages it is full, and rejects further ones.
-            max_attempts: At this failed attempt a message moves to the dead-letter queue, or is deleted if there is
-                none. 0: at the first with `dead_letters`, and never without.
+            name: The name of the queue.
+            key: The routing key to bind. Default: the name.
             dead_letters: Also create the dead-letter queue `NAME-dlq`.
             timeout: Seconds for the whole call.
+
+        Keyword Args:
+            max_messages (int): Maximum queue length, including unacked messages. A full queue rejects publishes.
+            max_bytes (int): Maximum total size of the message bodies. 0 means no limit.
+            max_attempts (int): Failed attempts until a message is dead-lettered, or deleted if there is no
+                dead-letter queue. 0 means no limit.
+
+        Raises:
+            ValueError: a limit is out of range.
+            BrokerError: with the reason `QUEUE_EXISTS`, if the queue exists with other options.
         """
-        for option, number in (("max_messages", max_messages), ("max_attempts", max_attempts)):
-            if not isinstance(number, int) or not 0 <= number <= limits.QUEUE_NUMBER_MAX:
-                raise ValueError(f"{option} must be a whole number from 0 to {limits.QUEUE_NUMBER_MAX}, not {number!r}")
-        request = mq_pb2.QueueInfo(
-            routingKey=key or name, name=name, size=max_messages, retryLimit=max_attempts, hasDLQueue=dead_letters
-        )
-        await self._call("CreateQueue", request, timeout)
+        requested = QueueOptions(**compat.rename_queue_options(options, dead_letters=dead_letters))
+        requested.check()
+        ends_s = asyncio.get_running_loop().time() + self._timeout_s(timeout)
+
+        def call(method: str, request: object) -> Awaitable[object]:
+            return self._call(method, request, max(0.0, ends_s - asyncio.get_running_loop().time()))
+
+        await declare_queue(call, name, key or name, requested, dead_letters=dead_letters)
 
     async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages, if there is one."""
@@ -226,9 +237,10 @@ class Broker(compat.BrokerAliases):
             BrokerError: there is no such queue.
         """
         found = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue), timeout)).queue
-        max_attempts = int(found.limits.deliveries) if found.limits.HasField("deliveries") else None
-        counts = found.counts
-        return QueueInfo(counts.ready, max_attempts, counts.leased, counts.delayed, found.limits.messages)
+        options, counts = QueueOptions.from_limits(found.limits), found.counts
+        return QueueInfo(
+            counts.ready, options.max_attempts or None, counts.leased, counts.delayed, found.limits.messages, options
+        )
 
     async def _call(self, method: str, request: object, timeout: float | None) -> Any:
         return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout))

@@ -1,9 +1,11 @@
 """The names of version 0.2.0, as aliases of today's names. Programs that use them keep working, without a warning."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from inspect import iscoroutinefunction
 from typing import Any, Final, TypeVar, cast
+
+from sybline.queue_options import FIELDS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -18,8 +20,7 @@ CLASSES: Final = {
 ARGUMENTS: Final = {
     "may_retry": "retryable",
     "patience_s": "timeout",
-    "retry_limit": "max_attempts",
-    "size": "max_messages",
+    **{each.python_alias: each.name for each in FIELDS if each.python_alias},
 }
 
 
@@ -70,22 +71,36 @@ def find_old_class(name: str, module: Mapping[str, Any]) -> Any:
     return module[CLASSES[name]]
 
 
+def _rename(options: dict[str, Any], old_names: Iterable[str]) -> dict[str, Any]:
+    for old in options.keys() & old_names:
+        if ARGUMENTS[old] in options:
+            raise TypeError(f"{old} is the old name of {ARGUMENTS[old]}: pass only one of them")
+        options[ARGUMENTS[old]] = options.pop(old)
+    return options
+
+
+def rename_queue_options(options: Mapping[str, Any], *, dead_letters: bool) -> dict[str, Any]:
+    """Return the options of `create_queue` under today's names.
+
+    With dead letters, `retry_limit=0` means one attempt, whereas `max_attempts=0` means no limit.
+    """
+    renamed = _rename({**options}, (each.python_alias for each in FIELDS))
+    if dead_letters and options.get("retry_limit") == 0:
+        renamed["max_attempts"] = 1
+    if unknown := renamed.keys() - {each.name for each in FIELDS}:
+        raise TypeError(f"create_queue() got an unexpected keyword argument {min(unknown)!r}")
+    return renamed
+
+
 def accepts(*old_names: str) -> Callable[[F], F]:
     """Return a decorator that lets a function accept these old keyword arguments too."""
 
-    def rename(options: dict[str, Any]) -> dict[str, Any]:
-        for old in options.keys() & old_names:
-            if ARGUMENTS[old] in options:
-                raise TypeError(f"{old} is the old name of {ARGUMENTS[old]}: pass only one of them")
-            options[ARGUMENTS[old]] = options.pop(old)
-        return options
-
     def decorate(function: F) -> F:
         def call(*values: Any, **options: Any) -> Any:
-            return function(*values, **rename(options))
+            return function(*values, **_rename(options, old_names))
 
         async def call_async(*values: Any, **options: Any) -> Any:
-            return await function(*values, **rename(options))
+            return await function(*values, **_rename(options, old_names))
 
         return cast("F", wraps(function)(call_async if iscoroutinefunction(function) else call))
 

@@ -14,13 +14,13 @@ from pydantic import ValidationError
 from sybline.api.context import CommonSetting, SettingSource, WrongSetting
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
+from sybline.queue_options import FIELDS, QueueOptions
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.machine import StateMachine
 
 log = structlog.get_logger(__name__)
 
 COMMON_KEYS: Final = tuple(path for path, key in KEYS.items() if key.is_common)
-_NO_LIMIT: Final = -1  # of attempts
 _TELL_S: Final = 60.0  # how often a member looks whether its configuration differs from the cluster
 
 
@@ -51,10 +51,10 @@ class SettingsInForce:
         """Return how long a fetched message is leased."""
         return int(self._settings().queues.lease_s * 1000)
 
-    def queue_limits(self) -> tuple[int, int, int]:
-        """Return messages, failed attempts and bytes of a queue that is created without limits, as the log has them."""
-        queues = self._settings().queues
-        return queues.messages, queues.deliveries or _NO_LIMIT, queues.bytes or 0
+    def queue_defaults(self) -> QueueOptions:
+        """Return the options of a queue that is created without any."""
+        settings = self._settings()
+        return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in FIELDS})
 
     def listed(self) -> list[CommonSetting]:
         """Return all common settings, by name."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -39,6 +40,7 @@ from sybline.console.members import show_members
 from sybline.console.troubles import severity
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
+from sybline.queue_options import FIELDS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import read_message, show_message
 from sybline.rest.operations import Operation, build_routes
@@ -113,6 +115,7 @@ class Console:
             },
             routes=[
                 *build_routes({f"/api{path}": operations for path, operations in api.items()}),
+                Route("/assets/queue_fields.js", _queue_fields),
                 Route("/assets/{name}", _asset),
                 Route("/{path:path}", _page),
             ],
@@ -273,6 +276,13 @@ async def _refused(_: Request, error: Exception) -> Response:
 
 
 # --- pages ---
+async def _queue_fields(_: Request) -> Response:
+    """Serve the table of queue options as a JavaScript module."""
+    shown = ("key", "flags", "setting", "label", "help", "unit", "minimum")
+    table = json.dumps([{name: getattr(each, name) for name in shown} for each in FIELDS])
+    return Response(f"export const FIELDS = {table};\n", media_type="text/javascript")
+
+
 async def _asset(request: Request) -> Response:
     return await _ASSETS.get_response(request.path_params["name"], request.scope)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.queue_fill import fill_ratios
+from sybline.queue_options import fill_ratios
 from sybline.v1 import queues_pb2 as pb
 
 ALMOST_FULL: Final = 0.9  # of either limit

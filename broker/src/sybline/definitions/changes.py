@@ -7,12 +7,21 @@ from typing import Final
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
+from sybline.definitions.model import (
+    DEAD_LETTER_LIMITS,
+    OWNER_LIMITS,
+    SECTIONS,
+    SIDES,
+    BadDefinitions,
+    Definition,
+    Definitions,
+)
+from sybline.queue_options import FIELDS, QueueOptions
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
-_LIMITS: Final = ("messages", "bytes", "deliveries")
+_LIMITS: Final = tuple(each.key for each in FIELDS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,9 +178,7 @@ def _rank_restriction(change: Change) -> int:
 
 # --- queues ---
 def _change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    settings = {**current.settings, **wanted.settings}
-    usual = {key: int(settings.get(f"queues.{key}") or 0) for key in _LIMITS}
-    usual["messages"] = usual["messages"] or limits.QUEUE_MESSAGES_DEFAULT
+    usual = QueueOptions.from_settings({**current.settings, **wanted.settings}).to_keys()
     for name, given in wanted.queues.items():
         has = current.queues.get(name)
         if wanted.find_owner(name) is not None:
@@ -205,19 +212,23 @@ def _follow_queue(name: str, owner: Definition, current: Definitions, wanted: De
         # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.
         given = {"consumers": owner.get("consumers", [])}
     if current.find_owner(name) is None:  # CreateQueue creates or adopts it, and gives it the limits of its queue
-        has = {"routing_keys": [], **has, "messages": owner["messages"], "bytes": owner["bytes"]}
+        has = {"routing_keys": [], **has, **_inherit_limits(owner)}
     if given is not None:
         yield from _change_dead_letter_queue(name, has, given, owner)
 
 
+def _inherit_limits(owner: Definition) -> Definition:
+    return {key: owner[key] for key in DEAD_LETTER_LIMITS}
+
+
 def _check_dead_letter_queue(name: str, given: Definition) -> None:
-    if given.get("deliveries") or given.get("dead_letters"):
-        raise BadDefinitions(f"queue {name} is a dead-letter queue, which has neither deliveries nor dead_letters")
+    if any(map(given.get, (*OWNER_LIMITS, "dead_letters"))):
+        raise BadDefinitions(f"queue {name} is a dead-letter queue, which has neither max_attempts nor dead_letters")
 
 
 def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
     keys = [*dict.fromkeys(given.get("routing_keys", ()))]
-    queue = {"messages": defaults["messages"], "bytes": defaults["bytes"], **given, "routing_keys": keys}
+    queue = {**_inherit_limits(defaults), **given, "routing_keys": keys}
     return _change_queue(name, has, queue)
 
 
@@ -253,8 +264,7 @@ def _show_side(entries: list[str]) -> str:
 
 
 def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:
-    deliveries = queue.get("deliveries") or None
-    return queues_pb2.QueueLimits(messages=queue["messages"], bytes=queue["bytes"], deliveries=deliveries)
+    return queues_pb2.QueueLimits(**QueueOptions.from_keys(queue).to_limits())
 
 
 # --- what the file does not name ---

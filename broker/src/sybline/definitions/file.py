@@ -6,6 +6,7 @@ The schema decides what an unquoted YAML scalar is: `no` and `010` are names whe
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from sybline import limits
 from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
+from sybline.queue_options import FIELDS
 from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
@@ -182,9 +184,11 @@ def _parse_integer(value: object) -> int | None:
 _Schema = Mapping[str, Callable[[_Entry], Any]]
 _QUEUE: Final[_Schema] = {
     "routing_keys": _Entry.as_names,
-    "messages": lambda entry: entry.as_number(1, limits.QUEUE_NUMBER_MAX),  # 0 would not mean "no limit" here
-    "bytes": lambda entry: entry.as_number(0, limits.QUEUE_BYTES_MAX),
-    "deliveries": lambda entry: entry.as_number(0, limits.QUEUE_NUMBER_MAX),
+    **{
+        spelling: partial(_Entry.as_number, least=each.minimum, most=each.maximum)
+        for each in FIELDS
+        for spelling in (each.name, each.key)
+    },
     "dead_letters": _Entry.as_boolean,
     "producers": _Entry.as_names,
     "consumers": _Entry.as_names,
@@ -204,7 +208,12 @@ def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
 
 def _read_queue(entry: _Entry) -> Definition:
     blank: Definition = {key: [] for key, _ in entry.as_entries() if key in SIDES}  # so that it gets a warning
-    return blank | _read_fields(entry, _QUEUE)
+    queue = blank | _read_fields(entry, _QUEUE)
+    for each in (each for each in FIELDS if each.name in queue and each.name != each.key):
+        if each.key in queue:
+            raise entry.error(f"{each.key} is the old name of {each.name}: use only one of them", at=each.name)
+        queue[each.key] = queue.pop(each.name)
+    return queue
 
 
 def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:

@@ -1,14 +1,16 @@
 """The definitions of a cluster as plain data: built from the cluster's responses, and exported.
 
 queues:
-  orders: {routing_keys: [orders], messages: 100000, deliveries: 5, dead_letters: true, producers: [shop]}
-  orders-dlq: {messages: 500000, consumers: [support]}
+  orders: {routing_keys: [orders], max_messages: 100000, max_attempts: 5, dead_letters: true, producers: [shop]}
+  orders-dlq: {max_messages: 500000, consumers: [support]}
 roles:
   clerk: {GetMessages: {allow: ["orders*"]}}
 users:
   shop: {roles: [clerk], password_file: shop.txt}
 settings:
   queues.lease_s: 60
+
+In memory and in exports, a limit has its released key (`QueueField.key`), so that release 0.2.0 can read an export.
 """
 
 import re
@@ -17,12 +19,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sybline import limits
+from sybline.queue_options import FIELDS, QueueOptions
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 Definition = dict[str, Any]
 
 SECTIONS: Final = ("queues", "roles", "users", "settings")
 SIDES: Final = ("producers", "consumers")  # of an access list
+DEAD_LETTER_LIMITS: Final = tuple(each.key for each in FIELDS if each.applies_to_dead_letters)
+OWNER_LIMITS: Final = tuple(each.key for each in FIELDS if not each.applies_to_dead_letters)
 
 
 class BadDefinitions(Exception):
@@ -62,7 +67,7 @@ class Definitions:
                     key: value for key, value in queue.items() if value != 0 or settings.get(f"queues.{key}")
                 }
             elif not _is_implied(queue, self.queues[owner]):
-                queues[name] = {key: value for key, value in queue.items() if key != "deliveries" and value != []}
+                queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
         return {"queues": queues, "roles": self.roles, "users": self.users, "settings": settings}
 
 
@@ -74,7 +79,7 @@ def _export_setting(value: str) -> str | int | float | None:
 
 def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
     """Return whether `dead_letters: true` says all about a dead-letter queue. Earlier releases reject its entry."""
-    has_own_limits = any(dead_letters[key] != owner[key] for key in ("messages", "bytes"))
+    has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
     return not (has_own_limits or is_restricted or dead_letters["routing_keys"])
 
@@ -112,9 +117,7 @@ def _count_messages(queue: queues_pb2.Queue) -> int:
 
 
 def _define_queue(queue: queues_pb2.Queue) -> Definition:
-    most = queue.limits
-    defined: Definition = {"routing_keys": [*queue.routing_keys], "messages": most.messages}
-    defined |= {"bytes": most.bytes, "deliveries": most.deliveries}
+    defined: Definition = {"routing_keys": [*queue.routing_keys], **QueueOptions.from_limits(queue.limits).to_keys()}
     if queue.dead_letter_queue:
         defined["dead_letters"] = True
     for side in SIDES:

@@ -27,6 +27,7 @@ from sybline.definitions.changes import Change, compare
 from sybline.definitions.model import BadDefinitions, Definition, Definitions
 from sybline.definitions.own_client import OwnClient
 from sybline.errors import MembersTooOld
+from sybline.queue_options import QueueOptions
 from sybline.replication.lone_log import LoneLog
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.roles import DENY, ROOT
@@ -134,7 +135,7 @@ class _Copy:
             DeleteQueue(caller, owner),
         ):
             self._log.apply(command)
-        return {"routing_keys": [], "messages": 1, "bytes": 0}
+        return {"routing_keys": [], **QueueOptions(max_messages=1).to_keys()}
 
     def log_in(self, user: str) -> OwnClient:
         """Return a client with a session of this user."""

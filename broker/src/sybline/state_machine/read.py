@@ -19,7 +19,7 @@ from sybline.state_machine.queues import dead_letters, live_bodies, peeking, pub
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.moves import Facts
 from sybline.state_machine.queues.peeking import Peeked
-from sybline.state_machine.queues.queue import Queue, QueueCounters
+from sybline.state_machine.queues.queue import Queue, QueueConfig, QueueCounters
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Refused
 from sybline.state_machine.state import State
 
@@ -45,6 +45,7 @@ class QueueStats(Struct, frozen=True):
     number: int = 0  # of this incarnation: a queue that is deleted and made again gets another one
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
+    declared: QueueConfig | None = None  # the limits that it was created with, if they have changed since
 
 
 class Unacked(Struct, frozen=True):
@@ -352,6 +353,7 @@ def _stats(queue: Queue) -> QueueStats:
         number=queue.number,
         oldest_unacked_ms=queue.leased.earliest_since_ms(),
         last_rejected_ms=queue.last_rejected_ms,
+        declared=queue.declared,
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from sybline import limits
-from sybline.queue_fill import fill_ratios
+from sybline.queue_options import fill_ratios
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats

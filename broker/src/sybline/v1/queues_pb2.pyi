@@ -82,6 +82,16 @@ class QueueLimits(_message.Message):
     deliveries: int
     def __init__(self, messages: _Optional[int] = ..., bytes: _Optional[int] = ..., deliveries: _Optional[int] = ...) -> None: ...
 
+class QueueOptions(_message.Message):
+    __slots__ = ("max_messages", "max_bytes", "max_attempts")
+    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    max_messages: int
+    max_bytes: int
+    max_attempts: int
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
+
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")
     PRODUCERS_FIELD_NUMBER: _ClassVar[int]
@@ -192,16 +202,18 @@ class GetQueueResponse(_message.Message):
     def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letters")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letters", "options")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
     dead_letters: bool
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letters: _Optional[bool] = ...) -> None: ...
+    options: QueueOptions
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class CreateQueueResponse(_message.Message):
     __slots__ = ("queue",)

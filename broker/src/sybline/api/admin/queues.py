@@ -3,14 +3,15 @@
 from collections.abc import Iterable
 from typing import Final, Literal
 
-from sybline import limits
 from sybline.api.admin.paging import cut_page
 from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiParts
+from sybline.api.declarations import read_options, resolve_limits
 from sybline.api.gate import Gate
 from sybline.api.refusals import forbidden, queue_not_found
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
+from sybline.queue_options import FIELDS, QueueOptions
 from sybline.state_machine.access import ROLE_PREFIX
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
@@ -20,7 +21,6 @@ from sybline.v1 import queues_pb2 as pb
 
 _SEES_ALL: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
 _SEES_ONE: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
-_NO_LIMIT: Final = -1  # of attempts
 
 
 class QueueAdministration:
@@ -77,40 +77,25 @@ class QueueAdministration:
         keys = request.routing_keys or (request.name,)
         for key in keys:
             check_routing_key(key, field="routing_keys")
-        _check_limits(request.limits)
+        requested = _read_request(request)
         await self._gate.admit(call, Action.CREATE_QUEUE)
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY)
-        size, retry_limit, max_bytes = await self._find_limits(call, request)
-        declared = DeclareQueue(
-            call.caller, request.name, keys[0], size, retry_limit, request.dead_letters, max_bytes=max_bytes
-        )
-        await self._gate.carry_out(call, declared)
+        await self._gate.catch_up(call)
+        limits = resolve_limits(requested, self._machine().queue(request.name), self._settings.queue_defaults())
+        command = DeclareQueue(call.caller, request.name, keys[0], dead_letter=request.dead_letters, **limits)
+        await self._gate.carry_out(call, command)
         for key in keys[1:]:
             await self._gate.carry_out(call, Bind(call.caller, request.name, key))
         return pb.CreateQueueResponse(queue=self._show(request.name)).SerializeToString()
-
-    async def _find_limits(self, call: Call, request: pb.CreateQueueRequest) -> tuple[int, int, int]:
-        """Return the limits for a queue. Those that are not given are those that it has, or else the cluster's.
-
-        So a program may go on creating its queue without limits after the cluster's settings have changed.
-        """
-        if request.limits.messages:
-            return _read_limits(request.limits, messages=request.limits.messages)
-        await self._gate.catch_up(call)
-        stats = self._machine().queue(request.name)
-        usual = (stats.size, stats.retry_limit, stats.max_bytes) if stats else self._settings.queue_limits()
-        return _read_limits(request.limits, messages=usual[0]) if request.HasField("limits") else usual
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""
         check_queue_name(request.name, field="name")
         _check_given(request, "limits")
-        _check_limits(request.limits)
-        messages = request.limits.messages or self._settings.queue_limits()[0]
-        size, retry_limit, max_bytes = _read_limits(request.limits, messages=messages)
+        options = _read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE)
-        await self._gate.carry_out(call, ConfigureQueue(call.caller, request.name, size, retry_limit, max_bytes))
+        await self._gate.carry_out(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
         return pb.UpdateQueueResponse(queue=self._show(request.name)).SerializeToString()
 
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
@@ -170,7 +155,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
-        limits={"messages": stats.size, "bytes": stats.max_bytes, "deliveries": _attempts(stats)},
+        limits=read_options(stats).to_limits(),
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.owner,
         access={"producers": producers, "consumers": consumers},
@@ -205,13 +190,6 @@ def _age_ms(at_ms: int | None, now_ms: int) -> int:
     return 0 if at_ms is None else max(1, now_ms - at_ms)
 
 
-def _attempts(stats: QueueStats) -> int | None:
-    """Return after how many failed attempts a message leaves the queue; None: after no number of them (N-4)."""
-    if stats.retry_limit < 0 or (stats.retry_limit == 0 and not stats.dead_letters):
-        return None
-    return max(1, stats.retry_limit)
-
-
 def _sees_all(machine: StateMachine, user: str) -> bool:
     return any(machine.permits(user, action) for action in _SEES_ALL)
 
@@ -226,16 +204,29 @@ def _check_given(request: pb.UpdateQueueRequest | pb.SetQueueAccessRequest, fiel
         raise invalid(field, f"{field} is required")
 
 
-def _check_limits(asked: pb.QueueLimits) -> None:
-    if asked.messages > limits.QUEUE_NUMBER_MAX:
-        raise invalid("limits.messages", "messages {} exceeds the limit of {}", asked.messages, limits.QUEUE_NUMBER_MAX)
-    if asked.HasField("deliveries") and not asked.deliveries:
-        raise invalid("limits.deliveries", "deliveries must be more than zero; left out, there is no limit")
+def _read_request(request: pb.CreateQueueRequest) -> QueueOptions:
+    """Validate and return the options that a request specifies."""
+    if not request.HasField("options"):
+        return _read_limits(request.limits) if request.HasField("limits") else QueueOptions()
+    options = QueueOptions.from_proto(request.options)
+    for each in FIELDS:
+        value = getattr(options, each.name)
+        if value is not None and not each.minimum <= value <= each.maximum:
+            text = f"{each.name} must be from {each.minimum} to {each.maximum}, not {{}}"
+            raise invalid(f"options.{each.name}", text, value)
+    return options
 
 
-def _read_limits(asked: pb.QueueLimits, *, messages: int) -> tuple[int, int, int]:
-    """Return messages, failed attempts and bytes as the log has them."""
-    return messages, asked.deliveries or _NO_LIMIT, asked.bytes
+def _read_limits(limits: pb.QueueLimits) -> QueueOptions:
+    """Validate the message QueueLimits and return its options."""
+    present = {field.name: value for field, value in limits.ListFields()}
+    for each in FIELDS:
+        key, value = each.key, present.get(each.key)
+        if value == 0 and each.is_optional_in_proto:
+            raise invalid(f"limits.{key}", f"{key} must be more than zero; left out, there is no limit")
+        if value and value > each.maximum and each.unit != "bytes":  # released members accept any number of bytes
+            raise invalid(f"limits.{key}", f"{key} {{}} exceeds the limit of {{}}", value, each.maximum)
+    return QueueOptions.from_limits(limits)
 
 
 def _check_binding(request: pb.BindQueueRequest | pb.UnbindQueueRequest) -> None:

@@ -1,9 +1,14 @@
 """CreateQueue, DeleteQueue, AddRoutingKey, DeleteRoutingKey: one command each, everything decided in apply."""
 
+from msgspec.structs import replace
+
 from sybline.api.call import Call
+from sybline.api.context import ApiParts
+from sybline.api.declarations import match_existing
 from sybline.api.dispatch import OK_STATUS
 from sybline.api.gate import Gate
 from sybline.api.validation import check_binding, check_new_queue, check_queue_name
+from sybline.queue_options import QueueOptions
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Unbind
 from sybline.v1 import mq_pb2
@@ -12,7 +17,8 @@ from sybline.v1 import mq_pb2
 class Queues:
     """Queues and their bindings."""
 
-    def __init__(self, gate: Gate) -> None:
+    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+        self._machine = parts.machine
         self._gate = gate
 
     async def create_queue(self, call: Call, request: mq_pb2.QueueInfo) -> bytes:
@@ -27,6 +33,9 @@ class Queues:
             retry_limit=request.retryLimit,
             dead_letter=request.hasDLQueue,
         )
+        requested = QueueOptions.from_stored(command, dead_letters=request.hasDLQueue)
+        if matching := match_existing(requested, self._machine().queue(request.name)):
+            command = replace(command, **matching)
         await self._gate.carry_out(call, command)
         return OK_STATUS
 

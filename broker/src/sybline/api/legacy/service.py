@@ -30,7 +30,7 @@ def _methods(parts: ApiParts, gate: Gate, fetching: Fetching) -> tuple[Method[An
     """Return all methods, in the order of the wire contract."""
     ids = MessageIds(parts.cluster_id)
     credentials = Credentials(parts)
-    publishing, settling, queues = Publishing(parts, gate), Settling(parts, gate, ids), Queues(gate)
+    publishing, settling, queues = Publishing(parts, gate), Settling(parts, gate, ids), Queues(parts, gate)
     sessions, accounts = SessionMethods(parts, gate, credentials), AccountMethods(gate, credentials)
     leadership = LeaderMethod(parts)
     return (

@@ -12,13 +12,13 @@ from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.results import Shown
 from sybline.cli.tables import show_bytes, show_span, show_table, show_text
 from sybline.client.listing import list_all
+from sybline.queue_options import FIELDS, QueueOptions
 from sybline.util.text import escape_controls
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
 
 _BODY_CHARACTERS = 60
 _NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
-_USUAL: Final = ("queues.bytes", "queues.deliveries")
 
 
 async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
@@ -50,30 +50,32 @@ async def show(client: MemberClient, arguments: Namespace) -> Shown:
 
 
 async def create(client: MemberClient, arguments: Namespace) -> Shown:
-    """Create a queue. Limits that are not named are those of the cluster's settings, or those that it has already."""
+    """Create a queue. A limit without a flag has the cluster's default, or stays as the existing queue has it."""
+    options, defaults = _read_options(arguments), None
+    if options.specified():  # members of release 0.2.0 do not fill in the other limits themselves
+        listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
+        defaults = QueueOptions.from_settings({setting.name: setting.value for setting in listed.settings})
     request = pb.CreateQueueRequest(
-        name=arguments.name, routing_keys=arguments.routing_key, dead_letters=arguments.dead_letters
+        name=arguments.name,
+        routing_keys=arguments.routing_key,
+        dead_letters=arguments.dead_letters,
+        **options.to_request(defaults),
     )
-    if (arguments.messages, arguments.bytes, arguments.deliveries) != (None, None, None):
-        request.limits.CopyFrom(_limits(arguments, await _usual_limits(client)))
     answer = await client.call_until_known("Queues.CreateQueue", request)
     return Shown(answer.queue, _describe(answer.queue))
 
 
-async def _usual_limits(client: MemberClient) -> pb.QueueLimits:
-    """Return bytes and failed attempts of a queue that is created without limits. The member adds the messages."""
-    listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
-    values = {setting.name: int(setting.value or 0) for setting in listed.settings if setting.name in _USUAL}
-    most_bytes, deliveries = (values.get(name, 0) for name in _USUAL)
-    return pb.QueueLimits(bytes=most_bytes, deliveries=deliveries or None)
-
-
 async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
-    """Change those limits of a queue that are named. The call replaces all of them, so the others are read first."""
+    """Change the limits that have a flag. UpdateQueue replaces all of them, so the others are read first."""
     queue = await _get_queue(client, arguments.name)
-    request = pb.UpdateQueueRequest(name=arguments.name, limits=_limits(arguments, queue.limits))
+    options = _read_options(arguments).with_defaults(QueueOptions.from_limits(queue.limits))
+    request = pb.UpdateQueueRequest(name=arguments.name, limits=options.to_limits())
     answer = await client.call_until_known("Queues.UpdateQueue", request)
     return Shown(answer.queue, _describe(answer.queue))
+
+
+def _read_options(arguments: Namespace) -> QueueOptions:
+    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in FIELDS})
 
 
 async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
@@ -226,26 +228,17 @@ async def _set_access(client: MemberClient, name: str, producers: Iterable[str],
 
 
 # --- texts ---
-def _limits(arguments: Namespace, before: pb.QueueLimits) -> pb.QueueLimits:
-    """Return the limits that the arguments name, and the others as before. 0 attempts mean no limit."""
-    attempts = arguments.deliveries
-    if attempts is None and before.HasField("deliveries"):
-        attempts = before.deliveries
-    return pb.QueueLimits(
-        messages=before.messages if arguments.messages is None else arguments.messages,
-        bytes=before.bytes if arguments.bytes is None else arguments.bytes,
-        deliveries=attempts or None,
-    )
+def _describe_limits(queue: pb.Queue) -> str:
+    values = ((each.unit, getattr(queue.limits, each.key)) for each in FIELDS)
+    return ", ".join(show_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
 
 
 def _describe(queue: pb.Queue) -> str:
     counts, totals = queue.counts, queue.totals
-    most = f"{queue.limits.messages:,} messages"
-    most += f", {show_bytes(queue.limits.bytes)}" if queue.limits.bytes else ""
     rows = [
         ("queue", queue.name),
         ("routing keys", ", ".join(queue.routing_keys) or "none"),
-        ("limits", most),
+        ("limits", _describe_limits(queue)),
         ("failed messages", _describe_failures(queue)),
         ("access", _describe_access(queue.access)),
         ("ready", f"{counts.ready:,}"),

@@ -5,13 +5,13 @@ from typing import Any, Final
 from sybline.cli.admin_command import add_action, ask_first
 from sybline.cli.argument_values import whole_number
 from sybline.cli.parsers import add_group
+from sybline.queue_options import FIELDS
 
 _MODULE: Final = "sybline.cli.commands.queue_commands"
-_ATTEMPTS_MAX: Final = (1 << 32) - 1
 _EXAMPLES: Final = """\
 examples:
   sybline queues list --watch                              all queues, every 2 seconds
-  sybline queues create orders --deliveries 5 --dead-letters
+  sybline queues create orders --max-attempts 5 --dead-letters
   sybline queues peek orders-dlq                           dead letters, with the reason of each
   sybline queues redrive orders                            dead letters of orders go back to it
   sybline queues allow orders --publish shop --consume role:workers
@@ -37,11 +37,11 @@ def add_to(commands: Any) -> None:
     parser.add_argument(
         "--dead-letters",
         action="store_true",
-        help="with a queue NAME-dlq for messages that are rejected, or fail as often as --deliveries says",
+        help="also create the dead-letter queue NAME-dlq, for messages that are rejected or reach --max-attempts",
     )
-    _add_limits(parser, unnamed=("as the settings say",) * 2)
+    _add_limits(parser, default="the setting {setting}")
     parser = _add_queue(actions, "set-limits", "change limits of a queue; its messages stay")
-    _add_limits(parser, unnamed=("as before", "as before"))
+    _add_limits(parser, default="unchanged")
     parser = _add_queue(actions, "delete", "delete a queue with all its messages")
     ask_first(parser, "Delete queue {name} with all its messages?")
     for name, text in (("bind", "let a queue receive another routing key"), ("unbind", "undo bind")):
@@ -89,17 +89,16 @@ def _add_users(parser: Any, text: str) -> None:
         )
 
 
-def _add_limits(parser: Any, *, unnamed: tuple[str, str]) -> None:
-    """Add the limits. `unnamed`: what holds without --messages, and without each of the others."""
-    messages, other = unnamed
-    parser.add_argument("--messages", type=whole_number(1), help=f"the most it holds (default: {messages})")
-    parser.add_argument("--bytes", type=whole_number(0), help=f"of all bodies; 0: no limit (default: {other})")
-    parser.add_argument(
-        "--deliveries",
-        type=whole_number(0, _ATTEMPTS_MAX),
-        help="failed attempts until a message is a dead letter, or deleted if the queue has no dead-letter queue; "
-        f"0: no limit (default: {other})",
-    )
+def _add_limits(parser: Any, *, default: str) -> None:
+    """Add a flag for each queue option. `default` is the help text for a flag that is left out."""
+    for each in FIELDS:
+        parser.add_argument(
+            *each.flags,
+            dest=each.name,
+            type=whole_number(each.minimum, each.maximum),
+            metavar="N",
+            help=f"{each.help} (default: {default.format(setting=each.setting)})",
+        )
 
 
 def _add_queue(actions: Any, name: str, text: str, *, may_watch: bool = False) -> Any:

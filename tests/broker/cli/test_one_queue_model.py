@@ -1,0 +1,189 @@
+"""Every entry point creates the same queue for the same options, and honours the cluster's defaults."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+from kombu import Connection
+from structlog.testing import capture_logs
+
+import sybline
+from sybline.api import declarations
+from sybline.api.admin import queues as admin_queues
+from sybline.api.legacy import queues as legacy_queues
+from sybline.client.access import Access
+from sybline.client.declarations import declare_queue
+from sybline.config.settings import KEYS
+from sybline.console.app import Console
+from sybline.console.gateway import Gateway
+from sybline.queue_options import FIELDS, QueueKeywords, QueueOptions
+from sybline.state_machine.commands import DeclareQueue
+from sybline.v1 import mq_pb2, queues_pb2
+from tests.broker.console.test_app import ask, log_in
+from tests.broker.rest.rest_site import Site, serving_rest
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.manual_clock import ManualClock
+from tests.support.python_client import connect
+
+SET_DEFAULTS = "settings set queues.deliveries=5 queues.messages=500 queues.bytes=9000"
+DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5)
+
+
+@pytest.fixture
+async def site() -> AsyncIterator[Site]:
+    async with serving_rest() as served:
+        yield served
+
+
+@pytest.fixture
+def api(site: Site) -> Api:
+    return site.api
+
+
+def options_of(api: Api, name: str) -> QueueOptions:
+    queue = api.log.machine.queue(name)
+    assert queue is not None, name
+    return declarations.read_options(queue)
+
+
+def create_as_the_old_client(api: Api, name: str, *, dead_letters: bool = False) -> None:
+    api.log.apply(DeclareQueue(api.admin, name, name, size=100_000, retry_limit=0, dead_letter=dead_letters))
+
+
+@pytest.mark.parametrize("options", [{}, {"max_messages": 7}, {"max_attempts": 0}, {"max_attempts": 2, "max_bytes": 0}])
+async def test_all_entry_points_create_the_same_queue(
+    api: Api, site: Site, typed: Typed, tmp_path: Path, options: dict[str, Any]
+) -> None:
+    assert (await typed(SET_DEFAULTS))[0] == 0
+    flags = " ".join(f"--{name.replace('_', '-')} {value}" for name, value in options.items())
+    assert (await typed(f"queues create command {flags} --dead-letters"))[0] == 0
+    (file := tmp_path / "queues.json").write_text(json.dumps({"queues": {"file": {**options, "dead_letters": True}}}))
+    assert (await typed(f"definitions apply {file}"))[0] == 0
+    await site.create_queue("rest", options=options, dead_letters=True)
+    gateway = Gateway(Access((api.address,), "", ""))
+    console = Console(gateway, ManualClock(), is_secure=False).build_app()
+    cookie = await log_in(console, "console.example")
+    request = {"name": "console", "options": options, "dead_letters": True}
+    response = await ask(console, "/api/call/Queues/CreateQueue", request, cookie=f"{cookie.key}={cookie.value}")
+    await gateway.close()
+    assert response.status == 200
+    async with connect(api) as broker:
+        await broker.create_queue("client", dead_letters=True, **options)
+        for name in ("command", "file", "rest", "console", "client"):
+            assert (await broker.queue_info(name)).options == QueueOptions(**options).with_defaults(DEFAULTS), name
+            await broker.create_queue(name, dead_letters=True, **options)
+            assert (await typed(f"queues create {name} {flags} --dead-letters"))[0] == 0
+
+
+async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
+    def declare() -> None:
+        with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
+            connection.channel().queue_declare("celery", durable=True)
+
+    await typed(SET_DEFAULTS)
+    await asyncio.to_thread(declare)
+    assert options_of(api, "celery") == DEFAULTS
+
+
+async def test_the_original_api_accepts_a_queue_that_the_command_created(api: Api, typed: Typed) -> None:
+    await typed("queues create a")
+    async with api.client() as client:
+        await client.create_queue("a", size=100_000, retry_limit=0)
+
+
+@pytest.mark.parametrize("is_old_member", [False, True])
+async def test_programs_keep_declaring_queues_that_the_old_client_created(
+    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, is_old_member: bool
+) -> None:
+    def resolve_as_before(requested: QueueOptions, *_: object) -> dict[str, Any]:
+        return requested.with_defaults(QueueOptions(max_messages=100_000)).to_stored()
+
+    if is_old_member:  # release 0.2.0 compares encodings
+        monkeypatch.setattr(admin_queues, "resolve_limits", resolve_as_before)
+        monkeypatch.setattr(legacy_queues, "match_existing", lambda *_: None)
+    for name in ("plain", "resized"):
+        create_as_the_old_client(api, name)
+    create_as_the_old_client(api, "letters", dead_letters=True)
+    await typed("queues set-limits resized --max-messages 9")
+    await typed(SET_DEFAULTS)
+    old: dict[str, Any] = {"size": 100_000, "retry_limit": 0}
+    async with connect(api) as broker:
+        for options in ({}, {"size": 100_000}, old):
+            await broker.create_queue("plain", **options)
+            await broker.create_queue("resized", **options)
+            await broker.create_queue("letters", dead_letters=True, **options)
+        with pytest.raises(sybline.BrokerError, match="exists with size 100000, asked for 8"):
+            await broker.create_queue("plain", max_messages=8)
+        with pytest.raises(sybline.BrokerError, match="exists with retryLimit"):
+            await broker.create_queue("letters", max_attempts=0, dead_letters=True)
+        await broker.create_queue("new", dead_letters=True, **old)
+    assert options_of(api, "new").max_attempts == 1
+    assert options_of(api, "resized").max_messages == 9
+
+
+async def test_the_client_uses_the_original_api_of_the_first_release() -> None:
+    requests = []
+
+    async def call(method: str, request: object) -> None:
+        if method != "CreateQueue":
+            raise sybline.BrokerError("Method not found!", "UNIMPLEMENTED")
+        requests.append(request)
+
+    await declare_queue(call, "q", "k", QueueOptions(max_attempts=3), dead_letters=True)
+    assert requests == [mq_pb2.QueueInfo(name="q", routingKey="k", size=100_000, retryLimit=3, hasDLQueue=True)]
+    with pytest.raises(sybline.BrokerError):  # rather than a queue without that limit
+        await declare_queue(call, "q", "k", QueueOptions(max_bytes=3), dead_letters=False)
+
+
+async def test_the_permission_to_create_queues_is_enough(api: Api, typed: Typed, tmp_path: Path) -> None:
+    (file := tmp_path / "roles.yaml").write_text("roles: {creator: {CreateQueue: {allow: ['*']}}}")
+    await typed(f"definitions apply {file}")
+    await api.add_user("ann", "creator")
+    async with sybline.connect(api.address, username="ann", password="ann") as broker:
+        for _ in range(2):
+            await broker.create_queue("q", key="k", max_attempts=3, dead_letters=True)
+
+
+async def test_the_audit_line_has_every_limit(typed: Typed) -> None:
+    with capture_logs() as lines:
+        await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
+        await typed("queues set-limits q --max-attempts 0")
+    created, changed = (line for line in lines if line["event"] == "administered")
+    assert created.items() >= {"size": 7, "max_messages": 7, "max_bytes": 80, "max_attempts": 5}.items()
+    assert changed.items() >= {"max_messages": 7, "max_bytes": 80, "max_attempts": 0}.items()
+
+
+async def test_invalid_options_are_named(api: Api, site: Site, typed: Typed, tmp_path: Path) -> None:
+    response = await site.ask("POST", "/Queues/CreateQueue", {"name": "q", "options": {"max_messages": 0}})
+    assert (response.status, "max_messages must be from 1" in response.text) == (400, True)
+    (file := tmp_path / "queues.yaml").write_text("queues: {q: {deliveries: 1, max_attempts: 2}}")
+    status, text = await typed(f"definitions apply {file}")
+    assert (status, "deliveries is the old name of max_attempts" in text) == (2, True)
+    misspelt: dict[str, Any] = {"max_atempts": 1}
+    async with connect(api) as broker:
+        with pytest.raises(ValueError, match="max_bytes must be a whole number from 0"):
+            await broker.create_queue("q", max_bytes=-1)
+        with pytest.raises(TypeError, match="max_atempts"):
+            await broker.create_queue("q", **misspelt)
+
+
+async def test_an_export_has_the_released_keys(typed: Typed) -> None:
+    await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
+    exported = json.loads((await typed("definitions export --output json"))[1])
+    assert exported["queues"] == {"q": {"routing_keys": ["q"], "messages": 7, "bytes": 80, "deliveries": 5}}
+
+
+def test_every_option_is_in_the_protos_the_settings_the_log_and_the_client() -> None:
+    names = {each.name for each in FIELDS}
+    assert names == set(queues_pb2.QueueOptions.DESCRIPTOR.fields_by_name) == set(QueueKeywords.__annotations__)
+    assert {each.key for each in FIELDS} == set(queues_pb2.QueueLimits.DESCRIPTOR.fields_by_name)
+    for each in FIELDS:
+        assert KEYS[each.setting].is_common
+        assert each.stored in DeclareQueue.__struct_fields__
+        assert each.name in (sybline.Broker.create_queue.__doc__ or "")
