@@ -29,28 +29,28 @@ def _slowest(histogram: str, labels: str, by: str = "") -> str:
 
 OVERVIEW: Final = (
     tile(
-        "Does it work?",
-        "A leader that hears a quorum is needed for every publish, fetch and ack.",
+        "Availability",
+        "Every publish, fetch and ack needs a leader with a quorum.",
         f"max(sybline_raft_is_leader{{{_CLUSTER}}})",
         words={0: ("no leader", "red"), 1: ("yes", "green")},
         if_empty="no member reports",
     ),
     tile(
-        "New messages",
-        "Members that are short of disk or memory refuse publishes. Consumers go on.",
+        "Publishing",
+        "A disk or memory alarm blocks publishes. Consumers keep working.",
         f"max(sybline_publishes_blocked{{{_CLUSTER}}})",
-        words={0: ("accepted", "green"), 1: ("refused", "red")},
+        words={0: ("accepted", "green"), 1: ("rejected", "red")},
         if_empty="no member reports",
     ),
     tile(
-        "Members that do not report",
-        "Members of the cluster whose metrics Prometheus does not get: they are down, or not reachable.",
+        "Members down",
+        "Members that Prometheus cannot scrape, because they are down or unreachable.",
         f"max(sum by (pod) (sybline_members{{{_CLUSTER}}})) - count(sybline_raft_term{{{_CLUSTER}}})",
         limits={0: "green", 1: "red"},
     ),
     tile(
         "Dead letters",
-        "Messages in the queues whose names end in -dlq. They wait until you put them back or purge them.",
+        "Messages in the queues whose names end in -dlq. They wait until you redrive or purge them.",
         f"sum({_HIGHEST} (sum by (pod, queue) (sybline_queue_messages{{{_CLUSTER}, {_DEAD}}}))) or vector(0)",
         limits={0: "green", 1: "orange"},
     ),
@@ -64,11 +64,11 @@ OVERVIEW: Final = (
         if_empty="No alert fires. The chart's value prometheusRule.enabled installs the alerts.",
     ),
     Panel(
-        title="Is traffic as usual?",
-        answers="Messages a second. If publishing is as a week ago and settling is lower, consumers are the problem.",
+        title="Message rates",
+        answers="Messages per second. If publishes match last week's rate and acks are lower, check the consumers.",
         queries={
             "published": f"sum({_rate('sybline_messages_published_total', _CLUSTER)})",
-            "settled": f"sum({_rate('sybline_messages_settled_total', _CLUSTER)})",
+            "acked": f"sum({_rate('sybline_messages_settled_total', _CLUSTER)})",
             "published a week ago": (
                 f"sum({_HIGHEST} (rate(sybline_messages_published_total{{{_CLUSTER}}}{_STEP} offset 1w)))"
             ),
@@ -76,7 +76,7 @@ OVERVIEW: Final = (
         unit="cps",
     ),
     Panel(
-        title="Which queues grow?",
+        title="Longest queues",
         answers="The ten longest queues: messages in any state.",
         queries={
             "{{queue}}": f"topk(10, {_HIGHEST} (sum by (pod, queue) (sybline_queue_messages{{{_CLUSTER}}})))",
@@ -84,14 +84,14 @@ OVERVIEW: Final = (
         link={"title": "this queue", "url": f"/d/sybline-queue?{_KEPT}&var-queue=${{__field.labels.queue}}"},
     ),
     Panel(
-        title="How long does it take to store a message?",
-        answers="99 of 100 commands are answered within this time, at the member that got them.",
+        title="Commit latency",
+        answers="99th percentile, measured at the member that received the command.",
         queries={"{{pod}}": _slowest("sybline_raft_proposal_seconds", _CLUSTER, ", pod")},
         unit="s",
     ),
     Panel(
-        title="Which calls fail?",
-        answers="gRPC calls a second that ended with an error, by its code. Unavailable is repeated by clients.",
+        title="gRPC errors",
+        answers="Failed calls per second, by status code. Clients retry Unavailable.",
         queries={
             "{{grpc_code}}": (
                 f'sum by (grpc_code) (rate(grpc_server_handled_total{{{_CLUSTER}, grpc_code!="OK"}}{_STEP})) > 0'
@@ -110,13 +110,13 @@ QUEUE: Final = (
     ),
     tile(
         "Age of the oldest message",
-        "In any state. If it rises, consumers are too slow, or one message fails again and again.",
+        "In any state. If it rises, consumers are too slow, or one message keeps failing.",
         f"max(sybline_queue_oldest_message_age_seconds{{{_QUEUE}}})",
         unit="s",
     ),
     tile(
         "Consumers",
-        "Sessions that fetched from this queue lately. With 0, no program empties it.",
+        "Sessions that fetched from this queue recently.",
         f"max(sybline_queue_consumers{{{_QUEUE}}})",
     ),
     tile(
@@ -133,45 +133,45 @@ QUEUE: Final = (
     ),
     Panel(
         title="Rates",
-        answers="Messages a second. The queue grows while more are published than settled.",
+        answers="Messages per second. The queue grows while more are published than acked.",
         queries={
             "published": _rate("sybline_messages_published_total", _QUEUE),
             "delivered": _rate("sybline_messages_delivered_total", _QUEUE),
-            "settled": _rate("sybline_messages_settled_total", _QUEUE),
-            "returned without a settle": _rate("sybline_messages_returned_total", _QUEUE),
+            "acked": _rate("sybline_messages_settled_total", _QUEUE),
+            "requeued": _rate("sybline_messages_returned_total", _QUEUE),
         },
         unit="cps",
     ),
     Panel(
         title="Age of the oldest message",
-        answers="A straight line upwards: one message stays. A wave: consumers catch up again and again.",
+        answers="A steady rise means that one message is stuck; a sawtooth, that consumers keep catching up.",
         queries={"age": f"max(sybline_queue_oldest_message_age_seconds{{{_QUEUE}}})"},
         unit="s",
     ),
     Panel(
         title="Age of the oldest unacked message",
-        answers="Time since its delivery. A straight line upwards means that a consumer hangs.",
+        answers="Time since its delivery. A steady rise means that a consumer is stuck.",
         queries={"age": f"max(sybline_queue_oldest_unacked_age_seconds{{{_QUEUE}}})"},
         unit="s",
     ),
     Panel(
-        title="Share of the limits in use",
+        title="Fill ratio",
         answers="At 100 %, the queue is full and rejects publishes.",
         queries={"{{limit}}": f"max by (limit) (sybline_queue_fill_ratio{{{_QUEUE}}})"},
         unit="percentunit",
     ),
     Panel(
-        title="Left without a settle",
+        title="Removed without an ack",
         answers="Totals since the queue was created, by reason: moved to the dead-letter queue, or removed.",
         queries={
             "dead letter: {{reason}}": f"max by (reason) (sybline_messages_dead_lettered_total{{{_QUEUE}}})",
             "removed: {{reason}}": f"max by (reason) (sybline_messages_removed_total{{{_QUEUE}}})",
         },
-        if_empty="every message was settled",
+        if_empty="every message was acked",
     ),
     Panel(
-        title="Refused publishes",
-        answers="Messages refused since the queue was created, by reason, such as a full queue.",
+        title="Rejected publishes",
+        answers="Messages rejected since the queue was created, by reason, such as a full queue.",
         queries={"{{reason}}": f"max by (reason) (sybline_publish_refused_total{{{_QUEUE}}})"},
     ),
     Panel(
@@ -184,31 +184,31 @@ QUEUE: Final = (
 
 MEMBER: Final = (
     Panel(
-        title="Which member leads?",
-        answers="Each change of colour is an election or a hand-over. A time without a leader is an outage.",
+        title="Leader",
+        answers="Each change of colour is an election or a leadership transfer. A time without a leader is an outage.",
         queries={"{{pod}}": f"sybline_raft_is_leader{{{_CLUSTER}}}"},
         kind="state-timeline",
-        words={0: ("follows", "text"), 1: ("leads", "green")},
+        words={0: ("Follower", "text"), 1: ("Leader", "green")},
     ),
     Panel(
         title="Elections",
-        answers="Changes of leader within 15 minutes. Frequent ones come from slow disks, processors or networks.",
+        answers="Leader changes in 15 minutes. Frequent changes indicate slow disks, CPUs or networks.",
         queries={"changes": f"max(increase(sybline_raft_leader_changes_total{{{_CLUSTER}}}[15m]))"},
     ),
     Panel(
-        title="Lag",
+        title="Replication lag",
         answers="Log entries that a member lacks, as its leader sees it; `sybline members list` names the ids.",
         queries={"member {{peer}}": f"max by (peer) (sybline_raft_peer_lag_entries{{{_CLUSTER}}})"},
     ),
     Panel(
-        title="Time of an fsync",
-        answers="99 of 100 writes to the log take at most this time. Every publish waits for a majority of the disks.",
+        title="Fsync latency",
+        answers="99th percentile of log writes. Every publish waits for a majority of the disks.",
         queries={"{{pod}}": _slowest("sybline_log_fsync_seconds", _CLUSTER, ", pod")},
         unit="s",
     ),
     Panel(
         title="Free disk",
-        answers="Below its low mark, a disk counts as almost full. Then publishes may be refused.",
+        answers="Below the low watermark, a disk alarm is raised and publishes may be rejected.",
         queries={
             "{{pod}}": f"sybline_disk_free_bytes{{{_CLUSTER}}}",
             "low mark": f"max(sybline_disk_low_mark_bytes{{{_CLUSTER}}})",
@@ -217,7 +217,7 @@ MEMBER: Final = (
     ),
     Panel(
         title="Memory",
-        answers="Above the high mark, a member counts as short of memory. Then publishes may be refused.",
+        answers="Above the high watermark, a memory alarm is raised and publishes may be rejected.",
         queries={
             "{{pod}}": f"process_resident_memory_bytes{{{_CLUSTER}}}",
             "high mark": f"min(sybline_memory_high_mark_bytes{{{_CLUSTER}}} > 0)",
@@ -225,7 +225,7 @@ MEMBER: Final = (
         unit="bytes",
     ),
     Panel(
-        title="Processor",
+        title="CPU",
         answers="Cores in use. One thread serves all calls, so a member near 1 is at its limit.",
         queries={"{{pod}}": f"rate(process_cpu_seconds_total{{{_CLUSTER}}}{_STEP})"},
     ),
@@ -245,34 +245,34 @@ _NAMED: Final = "{{namespace}}/{{cluster}}"
 
 OPERATOR: Final = (
     tile(
-        "Does an operator act?",
-        "Without one, clusters go on serving, but no lost member is replaced and no certificate is renewed.",
+        "Operator active",
+        "Without one, clusters keep serving, but no lost member is replaced and no certificate is renewed.",
         "max(sybline_operator_acts)",
         words={0: ("no", "red"), 1: ("yes", "green")},
         if_empty="no operator reports",
     ),
     tile(
         "Since the last reconcile",
-        "Of the cluster that waits longest. Up to a little more than a minute is usual.",
+        "The maximum over all clusters. Up to about a minute is normal.",
         "max(sybline_operator_look_age_seconds)",
         limits={0: "green", 120: "orange", 300: "red"},
         unit="s",
     ),
     tile(
-        "Clusters that do not serve",
+        "Unavailable clusters",
         "Their condition Available is false. `kubectl describe syb NAME` says why.",
         f'count({_CONDITION}="Available"}}) == 0) or vector(0)',
         limits={0: "green", 1: "red"},
     ),
     tile(
-        "First end of a certificate",
+        "Next certificate expiry",
         "The operator renews certificates long before. Red: less than a week is left.",
         "min(sybline_operator_certificate_not_after_seconds) - time()",
         limits={0: "red", 7 * 86_400: "green"},
         unit="s",
     ),
     Panel(
-        title="Conditions that need a look",
+        title="Abnormal conditions",
         answers="A line appears while a cluster is degraded, or while one of its other conditions is false.",
         queries={
             f"{_NAMED} {{{{condition}}}}": f'{_CONDITION}="Degraded"}}) == 1',
@@ -285,13 +285,13 @@ OPERATOR: Final = (
     ),
     Panel(
         title="Reconciles",
-        answers="A second, by outcome. unanswered: the API server or members did not answer. crashed: a bug.",
+        answers="Per second, by outcome. unanswered: the API server or members did not respond. crashed: a bug.",
         queries={"{{outcome}}": f"sum by (outcome) (rate(sybline_operator_looks_total{_STEP}))"},
         unit="cps",
     ),
     Panel(
-        title="Time of a reconcile",
-        answers="99 of 100 reconciles take at most this time. Slow ones wait for the API server or for members.",
+        title="Reconcile duration",
+        answers="99th percentile. Slow reconciles wait for the API server or for members.",
         queries={"time": f"histogram_quantile(0.99, sum by (le) (rate(sybline_operator_look_seconds_bucket{_STEP})))"},
         unit="s",
     ),
@@ -302,8 +302,8 @@ OPERATOR: Final = (
         if_empty="no change was needed",
     ),
     Panel(
-        title="Refusals",
-        answers="Reasons why the operator did not do what a spec asks for, since it started.",
+        title="Warnings",
+        answers="Reasons why the operator could not apply a spec, since it started.",
         queries={"{{reason}}": "sum by (reason) (sybline_operator_refusals_total)"},
         if_empty="nothing was refused",
     ),

@@ -1,6 +1,5 @@
-# A client over TLS: publishes three messages to the cluster of minimal.yaml, consumes and settles them, and ends. It trusts
-# the CA that the operator keeps in the ConfigMap orders-ca, and logs in as the first administrator; give a program of yours a
-# user of its own: docs/clients.md says how.
+# A TLS client that publishes three messages to the cluster of minimal.yaml, then consumes and acks them. It trusts the
+# CA in the ConfigMap orders-ca and logs in as the first administrator. Give your own applications their own users.
 apiVersion: batch/v1
 kind: Job
 metadata:

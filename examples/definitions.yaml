@@ -1,8 +1,6 @@
-# A cluster that begins with its queues, roles, users and settings. Create before it:
+# A cluster with declared queues, roles, users and settings. No member starts until this Secret exists:
 #   kubectl create secret generic orders-passwords --from-literal=shop=…
-# Until the Secret exists, `kubectl get syb` names it, and no member starts or is restarted.
-# To add a queue, change the ConfigMap: members are restarted one after the other, and the file is applied again. `sybline
-# definitions apply` does the same without a restart.
+# A change of the ConfigMap is applied by a rolling restart. `sybline definitions apply` needs no restart.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,5 +1,5 @@
-# One member without TLS, for a laptop or a test. It starts quickly, costs little and leaves two Secrets behind. Each restart
-# interrupts the service, and the messages are lost with the disk.
+# One member without TLS, for a laptop or a test. Each restart causes downtime, and the messages are lost with the disk.
+# Deleting it leaves two Secrets behind.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineCluster
 metadata:
@@ -7,7 +7,7 @@ metadata:
 spec:
   replicas: 1
   tls:
-    mode: Disabled           # cannot be switched on later: make another cluster for that
+    mode: Disabled           # cannot be enabled later
   networkPolicy:
     enabled: false           # every pod may reach every port
   storage:

@@ -1,5 +1,5 @@
-# Three members with TLS and all defaults: certificates of the operator's own CA, 10 Gi of the default storage class for each
-# member, and members on different nodes and zones if possible.
+# Three members with all defaults: TLS from the operator's own CA, a 10Gi volume of the default StorageClass each, and
+# spread over nodes and zones where possible.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineCluster
 metadata:

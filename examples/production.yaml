@@ -1,28 +1,27 @@
-# A cluster that other people depend on. Create before it, in the same namespace:
-#   - the Secret orders-certificate with tls.crt, tls.key and ca.crt, as cert-manager or your own tool writes it. Its certificate
-#     needs the names in docs/operations/certificates.md. No member starts before the Secret exists; `kubectl get syb` says so.
-#     Members take a new certificate, also one of another CA, without a restart. To have the operator order the certificate from
-#     cert-manager, set tls.mode to CertManager and name an issuerRef.
-#   - the Prometheus operator's resource definitions. Without them the condition Monitored says so, and the rest works.
+# A production cluster. Prerequisites:
+#   - The Secret orders-certificate in the same namespace, with tls.crt, tls.key and ca.crt. No member starts without it.
+#     The required names are in docs/operations/certificates.md. Members reload a new certificate without a restart.
+#     To have cert-manager issue it instead, set tls.mode to CertManager and add an issuerRef.
+#   - The Prometheus operator's CRDs. Without them the condition Monitored is False, and everything else works.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:
   name: messaging
 value: 100000
-description: When a node runs short of a resource, brokers are evicted after the programs that they serve.
+description: Under node pressure, brokers are evicted after their clients.
 ---
 apiVersion: sybline.io/v1alpha1
 kind: SyblineCluster
 metadata:
   name: orders
 spec:
-  replicas: 3                # survives the loss of one; five survive two
+  replicas: 3                # tolerates one failure; five tolerate two
   resources:
     requests: {cpu: 250m, memory: 512Mi}
-    limits: {memory: 1Gi}    # no limit of cpu: a member held back by one misses elections
+    limits: {memory: 1Gi}    # no CPU limit, because a throttled member misses elections
   storage:
-    size: 20Gi               # may grow while members run, where the class allows it
-    # className: fast        # a class of local or provisioned disks: every publish waits for an fsync
+    size: 20Gi               # can be expanded online if the StorageClass allows it
+    # className: fast        # low-latency disks, because every publish waits for an fsync
   tls:
     mode: Secret
     secretName: orders-certificate
@@ -39,7 +38,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
         labelSelector: {matchLabels: {sybline.io/cluster: orders}}
   restarts:
-    windows:                 # changes that need a restart wait until then; settings and certificates do not need one
+    windows:                 # maintenance windows for rolling restarts
       - {days: [Tue, Thu], start: "03:00", hours: 2, timeZone: Europe/Berlin}
   monitoring:
     podMonitor: true

@@ -1,7 +1,6 @@
-# A cluster that keeps its logins in a Redis of the same namespace, for example so that several clusters accept each other's
-# logins. docs/operations/redis.md says when that is of use, and which rights the user of Redis needs. Create before it:
+# A cluster that stores its sessions in Redis; docs/operations/redis.md has the use cases and the ACL.
+# No member starts until this Secret exists:
 #   kubectl create secret generic redis-login --from-literal=password=…
-# Until the Secret exists, `kubectl get syb` names it, and no member starts or is restarted.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineCluster
 metadata:

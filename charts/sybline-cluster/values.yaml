@@ -3,8 +3,8 @@
 name: ""
 labels: {}
 annotations: {}        # such as sybline.io/approve-restart
-# The spec, as `kubectl explain syb.spec` describes it. Other fields get the defaults of the resource definition. Helm
-# refuses misspelt keys, because the schema of these values is generated from the definition.
+# The spec, as `kubectl explain syb.spec` describes it. Other fields get the defaults of the CRD. Helm
+# rejects misspelt keys, because the schema of these values is generated from the CRD.
 spec:
   replicas: 3
   storage:

@@ -1,17 +1,17 @@
-# With more than one replica, one acts and the others stand by. A Lease in the release's namespace says which one acts.
+# Several replicas elect a leader through a Lease in the release's namespace; the others stand by.
 replicas: 1
 # The operator's own image.
 image:
   repository: sybline-operator
   tag: ""              # empty: the version of the chart
   pullPolicy: IfNotPresent
-# The broker's image for clusters whose spec has none. After a change, members are restarted only with an approval or in a window.
+# Default for spec.image. After a change, restarts wait for an approval or a maintenance window.
 brokerImage: sybline:0.3.0
 # Namespaces to watch, such as [shop, staging]. Each gets a Role. If empty, the operator watches all namespaces and has a
 # ClusterRole, so it may read and change every Secret whose name it knows. Set this if you share the Kubernetes cluster.
 watchNamespaces: []
 logLevel: info
-# The resource definition stays when the release is deleted, because deleting it deletes every cluster.
+# The CRD is kept when the release is deleted, because deleting it deletes every cluster.
 crd:
   install: true
 resources:
@@ -34,10 +34,10 @@ podMonitor:
 prometheusRule:        # alerts about the operator and all clusters, in files/alerts.yaml; they need the operator's metrics
   enabled: false
   labels: {}
-  docs: ""             # address of a folder that has docs/; the alerts' runbook_url begins with it
-dashboards:            # for Grafana, a ConfigMap each; its sidecar finds them by their labels and has to search this namespace
+  docs: ""             # URL of the folder that contains docs/; prefix of the alerts' runbook_url
+dashboards:            # one ConfigMap each; Grafana's sidecar selects them by label and must watch this namespace
   enabled: false
   labels: {grafana_dashboard: "1"}
 networkPolicy:
   enabled: true
-  metrics: []          # peers that may read the metrics, with the fields of a NetworkPolicy; if empty, all peers may
+  metrics: []          # NetworkPolicy peers that may scrape the operator; empty allows all

@@ -70,7 +70,7 @@ def test_every_alert_says_how_bad_it_is_and_what_it_means() -> None:
 
 
 def test_every_alert_says_somewhere_what_to_do() -> None:
-    advice = (CHARTS.parent / "docs/operations/operator.md").read_text()
+    advice = (CHARTS.parent / "docs/operations/monitoring.md").read_text()
     alerts = re.findall(r"- alert: (\w+)", ALERTS.read_text())
     assert [name for name in alerts if f"`{name}`" not in advice] == []
 

@@ -9,7 +9,7 @@ groups:
           summary: "The operator has not reconciled {{ $labels.namespace }}/{{ $labels.cluster }} for five minutes"
           runbook_url: docs/operations/operator.md#when-a-reconcile-fails
       - alert: SyblineOperatorNobodyActs
-        # Also if only one of several operators stops: it acted within the last day, and now none of its replicas acts.
+        # Also fires if one of several operators was active within the last day and now has no active replica.
         expr: >-
           absent(sybline_operator_acts == 1)
           or max by (namespace, job) (last_over_time(sybline_operator_acts[1d]))
@@ -17,57 +17,57 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "No replica of the operator acts. Clusters go on serving, but lost members are not replaced"
-          runbook_url: docs/operations/operator.md#alerts
+          summary: "No operator replica is active. Clusters keep serving, but lost members are not replaced"
+          runbook_url: docs/operations/monitoring.md#alerts
       - alert: SyblineOperatorCrashes
         expr: increase(sybline_operator_looks_total{outcome="crashed"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The operator met a bug while it reconciled a cluster: see reconcile_crashed in its log"
+          summary: "The operator hit a bug during a reconcile: see reconcile_crashed in its log"
           runbook_url: docs/operations/operator.md#when-a-reconcile-fails
       - alert: SyblineOperatorRunsAway
         expr: sum(rate(sybline_operator_api_requests_total{verb=~"apply|create|update|patch|delete"}[15m])) > 1
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The operator writes again and again: another program probably undoes its changes"
-          runbook_url: docs/operations/operator.md#alerts
+          summary: "The operator writes continuously: another controller probably reverts its changes"
+          runbook_url: docs/operations/monitoring.md#alerts
       - alert: SyblineClusterUnavailable
         expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="Available"}) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} does not serve"
+          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} is unavailable"
           runbook_url: docs/operations/operator.md#events
       - alert: SyblineClusterDegraded
         expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="Degraded"}) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has members that are missing or not healthy"
+          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has missing or unhealthy members"
           runbook_url: docs/operations/operator.md#events
       - alert: SyblineSpecRefused
         expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="SpecValid"}) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The spec of {{ $labels.namespace }}/{{ $labels.cluster }} cannot be carried out: see its conditions"
+          summary: "The spec of {{ $labels.namespace }}/{{ $labels.cluster }} cannot be applied: see its conditions"
           runbook_url: docs/operations/operator.md#events
       - alert: SyblineCertificateEnds
         expr: min by (namespace, cluster, kind) (sybline_operator_certificate_not_after_seconds) - time() < 7 * 86400
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.kind }} of {{ $labels.namespace }}/{{ $labels.cluster }} ends within a week"
-          runbook_url: docs/operations/certificates.md#alerts
+          summary: "The {{ $labels.kind }} of {{ $labels.namespace }}/{{ $labels.cluster }} expires within a week"
+          runbook_url: docs/operations/monitoring.md#alerts
       # Without TLS there is no certificate, and the condition is false by choice.
       - alert: SyblineCertificateNotReplaced
         expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="TLSReady"}) == 0 and on (namespace, cluster) sybline_operator_certificate_not_after_seconds
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has a certificate or CA that cannot be replaced: see its condition TLSReady"
-          runbook_url: docs/operations/certificates.md#where-certificates-come-from
+          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has a certificate or CA that cannot be renewed: see its condition TLSReady"
+          runbook_url: docs/operations/certificates.md#certificate-sources
   # These alerts need the members' own metrics: spec.monitoring.podMonitor.
   - name: sybline-members
     rules:
@@ -76,14 +76,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} accepts no messages, because members are short of disk or memory"
+          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejects publishes because of a disk or memory alarm"
           runbook_url: docs/operations/storage.md#a-full-disk
       - alert: SyblineMemberShort
         expr: max by (namespace, pod, resource) (sybline_resource_short) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is short of {{ $labels.resource }}"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is low on {{ $labels.resource }}"
           runbook_url: docs/operations/storage.md#a-full-disk
       # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
       - alert: SyblineQueueFull
@@ -112,7 +112,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may hang"
+          summary: "Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
@@ -125,20 +125,20 @@ groups:
         expr: increase(sybline_apply_errors_total[15m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} met a bug while it applied a command: please report it"
-          runbook_url: docs/operations/operator.md#alerts
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} hit a bug while applying a command: please report it"
+          runbook_url: docs/operations/monitoring.md#alerts
       - alert: SyblineMemberCertificateEnds
         expr: min by (namespace, pod, usage) (sybline_tls_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "The certificate that {{ $labels.namespace }}/{{ $labels.pod }} uses for {{ $labels.usage }} ends within a week"
+          summary: "The certificate that {{ $labels.namespace }}/{{ $labels.pod }} uses for {{ $labels.usage }} expires within a week"
           runbook_url: docs/tls.md#replacing-certificates
       - alert: SyblineMemberRefusesCertificate
         expr: increase(sybline_tls_reloads_refused_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps its old certificate: see tls_material_refused in its log"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} rejected a new certificate and keeps the old one: see tls_material_refused in its log"
           runbook_url: docs/tls.md#replacing-certificates
       - alert: SyblineSessionStoreDown
         expr: sybline_session_store_up == 0
@@ -151,12 +151,12 @@ groups:
         expr: increase(sybline_settings_reloads_refused_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} keeps its old settings: see its log"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} rejected new settings and keeps the old ones: see its log"
           runbook_url: docs/configuration.md#changing-settings-of-a-running-member
       - alert: SyblineElections
         expr: max by (namespace, sybline_io_cluster) (increase(sybline_raft_leader_changes_total[15m])) > 10
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} changes its leader again and again: look at its disks, CPU and network"
-          runbook_url: docs/operations/operator.md#alerts
+          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has frequent leader elections: check its disks, CPU and network"
+          runbook_url: docs/operations/monitoring.md#alerts

@@ -10,7 +10,7 @@ app.kubernetes.io/name: sybline-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{/* The operator's rights in a namespace that it watches. tests/e2e/rights.py compares them with the calls it makes. */}}
+{{/* The operator's RBAC rules in a watched namespace. tests/e2e/rights.py compares them with the calls it makes. */}}
 {{- define "operator.rules" -}}
 - apiGroups: [sybline.io]
   resources: [syblineclusters]
@@ -65,7 +65,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
   verbs: [get, create, patch, delete]
 {{- end }}
 
-{{/* The rights for the Lease that says which of several replicas acts. */}}
+{{/* The RBAC rules for the leader election Lease. */}}
 {{- define "operator.leaseRules" -}}
 - apiGroups: [coordination.k8s.io]
   resources: [leases]

@@ -6,7 +6,7 @@ metadata:
   labels: {{- include "operator.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  # A single replica ends before the next one starts. Of several replicas, one acts while the others are replaced.
+  # A single replica stops before the next one starts. Of several replicas, one stays active while the others are replaced.
   {{- if gt (int .Values.replicas) 1 }}
   strategy:
     type: RollingUpdate
@@ -24,7 +24,7 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: {{ .Release.Name }}
-      # A reconcile under way ends within its own time-outs. Then the Lease is released.
+      # A running reconcile finishes within its own timeouts. Then the Lease is released.
       terminationGracePeriodSeconds: 90
       enableServiceLinks: false
       securityContext:

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-member
@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-operator
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-overview
@@ -52,7 +52,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-queue
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: sybline-system
 spec:
@@ -87,7 +87,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.1.0
+        app.kubernetes.io/version: 0.3.0
         team: shop
     spec:
       affinity:
@@ -110,7 +110,7 @@ spec:
         - --namespace=staging
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.1.0
+          value: sybline:0.3.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -187,7 +187,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: sybline-system
 spec:
@@ -213,7 +213,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: sybline-system
 spec:
@@ -230,7 +230,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     release: prometheus
   name: release
   namespace: sybline-system
@@ -252,7 +252,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
     release: prometheus
   name: release
   namespace: sybline-system
@@ -270,8 +270,8 @@ spec:
         severity: warning
     - alert: SyblineOperatorNobodyActs
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/operator.md#alerts
-        summary: No replica of the operator acts. Clusters go on serving, but lost members are not replaced
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: No operator replica is active. Clusters keep serving, but lost members are not replaced
       expr: absent(sybline_operator_acts == 1) or max by (namespace, job) (last_over_time(sybline_operator_acts[1d])) unless
         max by (namespace, job) (sybline_operator_acts == 1)
       for: 5m
@@ -280,14 +280,14 @@ spec:
     - alert: SyblineOperatorCrashes
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/operator.md#when-a-reconcile-fails
-        summary: 'The operator met a bug while it reconciled a cluster: see reconcile_crashed in its log'
+        summary: 'The operator hit a bug during a reconcile: see reconcile_crashed in its log'
       expr: increase(sybline_operator_looks_total{outcome="crashed"}[15m]) > 0
       labels:
         severity: warning
     - alert: SyblineOperatorRunsAway
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/operator.md#alerts
-        summary: 'The operator writes again and again: another program probably undoes its changes'
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: 'The operator writes continuously: another controller probably reverts its changes'
       expr: sum(rate(sybline_operator_api_requests_total{verb=~"apply|create|update|patch|delete"}[15m])) > 1
       for: 30m
       labels:
@@ -295,7 +295,7 @@ spec:
     - alert: SyblineClusterUnavailable
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/operator.md#events
-        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} does not serve'
+        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} is unavailable'
       expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="Available"}) == 0
       for: 2m
       labels:
@@ -303,7 +303,7 @@ spec:
     - alert: SyblineClusterDegraded
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/operator.md#events
-        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} has members that are missing or not healthy'
+        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} has missing or unhealthy members'
       expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="Degraded"}) == 1
       for: 15m
       labels:
@@ -311,23 +311,23 @@ spec:
     - alert: SyblineSpecRefused
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/operator.md#events
-        summary: 'The spec of {{ $labels.namespace }}/{{ $labels.cluster }} cannot be carried out: see its conditions'
+        summary: 'The spec of {{ $labels.namespace }}/{{ $labels.cluster }} cannot be applied: see its conditions'
       expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="SpecValid"}) == 0
       for: 15m
       labels:
         severity: warning
     - alert: SyblineCertificateEnds
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/certificates.md#alerts
-        summary: The {{ $labels.kind }} of {{ $labels.namespace }}/{{ $labels.cluster }} ends within a week
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: The {{ $labels.kind }} of {{ $labels.namespace }}/{{ $labels.cluster }} expires within a week
       expr: min by (namespace, cluster, kind) (sybline_operator_certificate_not_after_seconds) - time() < 7 * 86400
       for: 15m
       labels:
         severity: critical
     - alert: SyblineCertificateNotReplaced
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/certificates.md#where-certificates-come-from
-        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} has a certificate or CA that cannot be replaced: see its condition
+        runbook_url: https://git.example/sybline/docs/operations/certificates.md#certificate-sources
+        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} has a certificate or CA that cannot be renewed: see its condition
           TLSReady'
       expr: max by (namespace, cluster) (sybline_operator_cluster_condition{condition="TLSReady"}) == 0 and on (namespace,
         cluster) sybline_operator_certificate_not_after_seconds
@@ -339,8 +339,7 @@ spec:
     - alert: SyblinePublishesBlocked
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/storage.md#a-full-disk
-        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} accepts no messages, because members are short
-          of disk or memory'
+        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejects publishes because of a disk or memory alarm'
       expr: max by (namespace, sybline_io_cluster) (sybline_publishes_blocked) == 1
       for: 1m
       labels:
@@ -348,7 +347,7 @@ spec:
     - alert: SyblineMemberShort
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/storage.md#a-full-disk
-        summary: '{{ $labels.namespace }}/{{ $labels.pod }} is short of {{ $labels.resource }}'
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} is low on {{ $labels.resource }}'
       expr: max by (namespace, pod, resource) (sybline_resource_short) == 1
       for: 5m
       labels:
@@ -383,7 +382,7 @@ spec:
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
         summary: 'Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay
-          unacked: a consumer may hang'
+          unacked: a consumer may be stuck'
       expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
       for: 3m
       labels:
@@ -399,16 +398,16 @@ spec:
         severity: warning
     - alert: SyblineMemberDamaged
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/operator.md#alerts
-        summary: '{{ $labels.namespace }}/{{ $labels.pod }} met a bug while it applied a command: please report it'
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} hit a bug while applying a command: please report it'
       expr: increase(sybline_apply_errors_total[15m]) > 0
       labels:
         severity: critical
     - alert: SyblineMemberCertificateEnds
       annotations:
         runbook_url: https://git.example/sybline/docs/tls.md#replacing-certificates
-        summary: The certificate that {{ $labels.namespace }}/{{ $labels.pod }} uses for {{ $labels.usage }} ends within a
-          week
+        summary: The certificate that {{ $labels.namespace }}/{{ $labels.pod }} uses for {{ $labels.usage }} expires within
+          a week
       expr: min by (namespace, pod, usage) (sybline_tls_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
       for: 15m
       labels:
@@ -416,7 +415,8 @@ spec:
     - alert: SyblineMemberRefusesCertificate
       annotations:
         runbook_url: https://git.example/sybline/docs/tls.md#replacing-certificates
-        summary: '{{ $labels.namespace }}/{{ $labels.pod }} keeps its old certificate: see tls_material_refused in its log'
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} rejected a new certificate and keeps the old one: see tls_material_refused
+          in its log'
       expr: increase(sybline_tls_reloads_refused_total[15m]) > 0
       labels:
         severity: warning
@@ -431,15 +431,15 @@ spec:
     - alert: SyblineMemberRefusesSettings
       annotations:
         runbook_url: https://git.example/sybline/docs/configuration.md#changing-settings-of-a-running-member
-        summary: '{{ $labels.namespace }}/{{ $labels.pod }} keeps its old settings: see its log'
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} rejected new settings and keeps the old ones: see its log'
       expr: increase(sybline_settings_reloads_refused_total[15m]) > 0
       labels:
         severity: warning
     - alert: SyblineElections
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/operator.md#alerts
-        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} changes its leader again and again: look at its
-          disks, CPU and network'
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has frequent leader elections: check its disks,
+          CPU and network'
       expr: max by (namespace, sybline_io_cluster) (increase(sybline_raft_leader_changes_total[15m])) > 10
       for: 15m
       labels:
@@ -452,7 +452,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: shop
 rules:
@@ -610,7 +610,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: staging
 rules:
@@ -768,7 +768,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release-lease
   namespace: sybline-system
 rules:
@@ -795,7 +795,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: shop
 roleRef:
@@ -814,7 +814,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: staging
 roleRef:
@@ -833,7 +833,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release-lease
   namespace: sybline-system
 roleRef:
@@ -852,7 +852,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -874,6 +874,6 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.3.0
   name: release
   namespace: sybline-system

@@ -1,4 +1,4 @@
-# The definition of SyblineCluster. The API server refuses a resource that breaks the schema or a rule in this file. The
+# The definition of SyblineCluster. The API server rejects a resource that breaks the schema or a rule in this file. The
 # operator checks the rest, and reports problems in the condition SpecValid.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -42,7 +42,7 @@ spec:
           x-kubernetes-validations:
             - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$')
               message: a cluster's name has at most 52 characters, lower case letters, digits and "-", and begins with a letter; its pods and Services are named after it
-            # This rule is at the top because it needs the status: a size that the disks never got may be taken back.
+            # This rule is at the top because it needs the status: a size that the disks never got may be reverted.
             - rule: >-
                 !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size)
                 || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0
@@ -51,7 +51,9 @@ spec:
               message: storage.size never shrinks below what the disks have, see status.storageSize; for smaller disks, delete the resource and its claims, which deletes the messages, then apply it again
           properties:
             spec:
-              description: The wanted cluster. Every field has a default. An empty spec means a cluster of three members with TLS.
+              description: >-
+                Desired state of the cluster. Every field has a default, so an empty spec creates three members with
+                TLS.
               type: object
               x-kubernetes-validations:
                 - rule: self.replicas % 2 == 1 || self.allowEvenReplicas
@@ -68,20 +70,21 @@ spec:
                   maximum: 31
                   default: 3
                 allowEvenReplicas:
-                  description: Permit an even number of members. It tolerates no more failures than one member less.
+                  description: >-
+                    Allows an even number of members, which tolerates no more failures than the odd number below it.
                   type: boolean
                   default: false
                 image:
-                  description: The broker's image. If empty, the operator uses the image of its own version.
+                  description: Broker image. Defaults to the operator's brokerImage.
                   type: string
                   default: ""
                 imagePullPolicy:
-                  description: When nodes fetch the image.
+                  description: Pull policy of the broker image.
                   type: string
                   enum: [Always, IfNotPresent, Never]
                   default: IfNotPresent
                 imagePullSecrets:
-                  description: Secrets of the namespace with which nodes log in to the image's registry.
+                  description: Secrets in this namespace for pulling the image.
                   type: array
                   maxItems: 16
                   items:
@@ -90,11 +93,13 @@ spec:
                     properties:
                       name: {type: string, description: Name of the Secret., minLength: 1, maxLength: 253}
                 resources:
-                  description: Resources of each member's container. Messages are on disk, so a member needs little memory. If absent, a member requests 100m of cpu and 128Mi of memory.
+                  description: >-
+                    Compute resources of each member. Messages are stored on disk, so little memory is needed. Defaults
+                    to requests of 100m CPU and 128Mi memory.
                   type: object
                   properties: &resources
                     requests: &quantities
-                      description: Resources that a node must have free, such as cpu, memory or ephemeral-storage.
+                      description: Resource requests, such as cpu, memory or ephemeral-storage.
                       type: object
                       maxProperties: 16
                       additionalProperties:
@@ -103,14 +108,16 @@ spec:
                         pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     limits:
                       <<: *quantities
-                      description: Resources that a member may use at most. A member that exceeds its memory is killed. A limit of cpu may make a member miss elections.
+                      description: >-
+                        Resource limits. A container that exceeds its memory limit is killed. A CPU limit may make a
+                        member miss elections.
                 storage:
-                  description: The disk of each member.
+                  description: Persistent volume of each member.
                   type: object
                   default: {}
                   properties:
                     size:
-                      description: Size of the disk. It may grow, but never shrink below the size that the disks have, which is status.storageSize.
+                      description: Size of each volume. It can grow, but cannot be set below status.storageSize.
                       type: string
                       default: 10Gi
                       maxLength: 32
@@ -118,63 +125,69 @@ spec:
                         - rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                           message: a size is a quantity such as 10Gi
                     className:
-                      description: The StorageClass. If absent, the default of the Kubernetes cluster.
+                      description: StorageClass of the volumes. Immutable. Defaults to the default StorageClass.
                       type: string
                     retention:
-                      description: When disks are deleted. By default they are kept, because the messages are on them.
+                      description: >-
+                        Retention policy of the volume claims. They are retained by default, because they hold the
+                        messages.
                       type: object
                       default: {}
                       properties:
                         onDelete:
-                          description: What happens to the disks when the resource is deleted. With Retain, a new resource of the same name finds them again.
+                          description: >-
+                            What happens to the claims when the resource is deleted. With Retain, a new resource of the
+                            same name reuses them.
                           type: string
                           enum: [Retain, Delete]
                           default: Retain
                         onScaleDown:
-                          description: What happens to the disk of a member that was removed because replicas was reduced.
+                          description: What happens to the claim of a member that is removed by scaling down.
                           type: string
                           enum: [Retain, Delete]
                           default: Retain
                 config:
-                  description: The broker's configuration (docs/configuration.md), except for the settings that the operator makes itself.
+                  description: >-
+                    Broker configuration (docs/configuration.md), except for the settings that the operator manages.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                 definitions:
                   description: >-
-                    A file with the queues, roles, users and settings that the cluster is to have (docs/administration.md). Members
-                    find all keys of the ConfigMap and of the Secret as files in one directory. Once the file has changed,
-                    members are restarted one after the other, and the next leader applies it. It deletes nothing.
+                    A definitions file that declares queues, roles, users and settings. All keys of the ConfigMap and
+                    the Secret are mounted in one directory. A change triggers a rolling restart, and the next leader
+                    applies the file. Nothing is deleted.
                   type: object
                   x-kubernetes-validations:
                     - rule: has(self.configMapName) || has(self.secretName)
                       message: definitions.configMapName or definitions.secretName says where the file is
                   properties:
-                    configMapName: {type: string, description: A ConfigMap of the namespace., minLength: 1, maxLength: 253}
+                    configMapName: {type: string, description: Name of a ConfigMap in this namespace., minLength: 1, maxLength: 253}
                     secretName:
                       description: >-
-                        A Secret of the namespace. It has the file itself if that has password hashes, or else the passwords of new
-                        users, each in the key that password_file names. If the ConfigMap has the same key, that one counts.
+                        Name of a Secret in this namespace. It holds the passwords of new users, each in the key that
+                        password_file names, or the file itself if that contains password hashes. The ConfigMap wins if
+                        both have the same key.
                       type: string
                       minLength: 1
                       maxLength: 253
                     key:
-                      description: The key with the file.
+                      description: Key that holds the definitions file.
                       type: string
                       default: definitions.yaml
                       maxLength: 253
                       pattern: "^[A-Za-z0-9._-]+$"
                 pepperSecretRef:
                   description: >-
-                    A Secret of the namespace with the pepper, a secret key for all password hashes. An earlier Sybline calls it
-                    SALT. Members do not start if it is not the pepper that passwords were stored with. If absent, there is
-                    no pepper.
+                    Secret in this namespace that holds the pepper, a secret key for all password hashes (SALT in the
+                    original Sybline). Members do not start with a different pepper than the stored passwords use.
+                    Defaults to no pepper.
                   type: object
                   required: [name]
                   properties:
                     name: {type: string, description: Name of the Secret., minLength: 1, maxLength: 253}
                     key: {type: string, description: Key of the pepper in the Secret., default: pepper, minLength: 1, maxLength: 253}
                 sessions:
-                  description: Where logins are kept. docs/operations/redis.md says when Redis is of use.
+                  description: Session store. See docs/operations/redis.md.
                   type: object
                   default: {store: Log}  # the rules below need it
                   x-kubernetes-validations:
@@ -185,8 +198,8 @@ spec:
                   properties:
                     store:
                       description: >-
-                        Log: in the members' own log, which needs no other program. Redis: in Redis. After a change, members are
-                        restarted one after the other, and programs log in again.
+                        Log stores sessions in the replicated log, and Redis in Redis. A change triggers a rolling
+                        restart, and clients log in again.
                       type: string
                       enum: [Log, Redis]
                       default: Log
@@ -196,7 +209,7 @@ spec:
                       maxLength: 128
                       pattern: ^[A-Za-z0-9._:-]+$
                     redis:
-                      description: How members reach Redis. Members mount the Secrets, which are in the cluster's namespace.
+                      description: Connection to Redis. The Secrets must be in this namespace.
                       type: object
                       required: [addresses]
                       x-kubernetes-validations:
@@ -208,7 +221,8 @@ spec:
                           message: certificates are used only with TLS, so each of sessions.redis.addresses must begin with rediss://
                       properties:
                         mode:
-                          description: "Single: one server. Sentinel: Sentinels name the server. Cluster: a Redis Cluster."
+                          description: >-
+                            Redis topology, which is Single (one server), Sentinel or Cluster (Redis Cluster).
                           type: string
                           enum: [Single, Sentinel, Cluster]
                           default: Single
@@ -226,33 +240,37 @@ spec:
                             x-kubernetes-validations:
                               - rule: self.matches('^(rediss?://)?[^/@, ]+(/[0-9]+)?$')
                                 message: an address is host[:port], or rediss://host[:port] for TLS, without user and password
-                        masterName: {type: string, description: The name by which Sentinels know the server., maxLength: 128, pattern: "^[!-~]+$"}
-                        username: {type: string, description: "User of the access control list of Redis. If absent, the default user.", maxLength: 128, pattern: "^[!-~]+$"}
+                        masterName: {type: string, description: Master name that the Sentinels monitor., maxLength: 128, pattern: "^[!-~]+$"}
+                        username: {type: string, description: Redis ACL user. Defaults to the default user., maxLength: 128, pattern: "^[!-~]+$"}
                         passwordSecretRef: &password
-                          description: The password of Redis. If absent, Redis asks for none.
+                          description: Secret with the Redis password. Defaults to no password.
                           type: object
                           required: [name]
                           properties:
                             name: {type: string, description: Name of the Secret., minLength: 1, maxLength: 253}
                             key: {type: string, description: Key of the password in the Secret., default: password, minLength: 1, maxLength: 253}
-                        sentinelUsername: {type: string, description: "User for the Sentinels. If absent, their default user.", maxLength: 128, pattern: "^[!-~]+$"}
+                        sentinelUsername: {type: string, description: Sentinel ACL user. Defaults to the default user., maxLength: 128, pattern: "^[!-~]+$"}
                         sentinelPasswordSecretRef:
                           <<: *password
-                          description: The password of the Sentinels. If absent, they ask for none.
+                          description: Secret with the Sentinel password. Defaults to no password.
                         caSecretRef:
-                          description: The CAs that the certificate of Redis comes from. If absent, those of the broker's image.
+                          description: >-
+                            Secret with the CAs that verify the Redis certificate. Defaults to the CAs in the broker
+                            image.
                           type: object
                           required: [name]
                           properties:
                             name: {type: string, description: Name of the Secret., minLength: 1, maxLength: 253}
                             key: {type: string, description: Key of the CAs in the Secret., default: ca.crt, minLength: 1, maxLength: 253}
                         certificateSecretName:
-                          description: A Secret with the certificate that members show to Redis, in tls.crt and tls.key. If absent, they show none.
+                          description: >-
+                            Secret with the client certificate that members present to Redis, in tls.crt and tls.key.
+                            Defaults to none.
                           type: string
                           minLength: 1
                           maxLength: 253
                 service:
-                  description: How clients reach the members.
+                  description: The Service that clients connect to.
                   type: object
                   default: {}
                   x-kubernetes-validations:
@@ -262,28 +280,34 @@ spec:
                       message: service.loadBalancerSourceRanges is only for the type LoadBalancer
                   properties:
                     type:
-                      description: With ClusterIP, only clients inside Kubernetes reach the members.
+                      description: Type of the Service. ClusterIP is reachable only inside Kubernetes.
                       type: string
                       enum: [ClusterIP, NodePort, LoadBalancer]
                       default: ClusterIP
                     ipFamilyPolicy:
-                      description: With PreferDualStack, the Service has an IPv4 and an IPv6 address if the Kubernetes cluster has both families. If absent, it has an address of the cluster's first family.
+                      description: >-
+                        With PreferDualStack, the Service gets an IPv4 and an IPv6 address where both are available.
+                        Defaults to the primary address family.
                       type: string
                       enum: [SingleStack, PreferDualStack, RequireDualStack]
                     externalTrafficPolicy:
                       description: >-
-                        With Cluster, the default, members see the address of a node instead of the client's. With Local, they see
-                        the client's own address, which networkPolicy.clients needs for clients outside Kubernetes, but only
-                        nodes with a member answer. Only for the types NodePort and LoadBalancer.
+                        Local preserves client addresses, which networkPolicy.clients needs for external clients, but
+                        only nodes with a member accept connections. With Cluster, the default, members see a node's
+                        address. Only for NodePort and LoadBalancer.
                       type: string
                       enum: [Cluster, Local]
                     loadBalancerSourceRanges:
-                      description: Addresses that may connect, such as 192.0.2.0/24, if the load balancer supports this. If absent, all addresses may connect. Only for the type LoadBalancer.
+                      description: >-
+                        CIDR ranges that may connect, such as 192.0.2.0/24, if the load balancer supports this. Defaults
+                        to all. Only for LoadBalancer.
                       type: array
                       maxItems: 64
                       items: {type: string, minLength: 1, maxLength: 64}
                     rest:
-                      description: Add the REST port, 7879, to the Service. If absent, only a Service of the type ClusterIP has it.
+                      description: >-
+                        Adds the REST port, 7879, to the Service. Defaults to true for ClusterIP, and to false
+                        otherwise.
                       type: boolean
                     annotations: &annotations
                       description: Annotations of the Service, such as those for a load balancer.
@@ -294,20 +318,22 @@ spec:
                         - rule: self.all(key, !key.startsWith('sybline.io/'))
                           message: names that begin with sybline.io/ are the operator's
                 scheduling:
-                  description: Where members may run. The fields are those of a pod.
+                  description: Scheduling constraints of the members, as in a pod spec.
                   type: object
                   properties:
                     affinity:
-                      description: Affinity of the pods to nodes and to other pods.
+                      description: Node and pod affinity.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     topologySpreadConstraints:
-                      description: If absent, members are spread over zones and nodes if possible. If the list is empty, they are not spread, and the condition Degraded does not report members that share a node.
+                      description: >-
+                        By default, members are spread over zones and nodes where possible. An empty list disables this,
+                        and also the Degraded condition for members that share a node.
                       type: array
                       maxItems: 16
                       items: {type: object, x-kubernetes-preserve-unknown-fields: true}
                     tolerations:
-                      description: Taints of nodes that the pods tolerate.
+                      description: Tolerations of the pods.
                       type: array
                       maxItems: 64
                       items: {type: object, x-kubernetes-preserve-unknown-fields: true}
@@ -317,11 +343,11 @@ spec:
                       maxProperties: 64
                       additionalProperties: {type: string}
                     priorityClassName:
-                      description: The PriorityClass of the pods. It decides which pods are evicted first when a node is short of resources.
+                      description: PriorityClass of the pods, which decides the eviction order under node pressure.
                       type: string
                       maxLength: 253
                 podTemplate:
-                  description: Additions to each pod. The operator refuses a change of fields that keep members safe.
+                  description: Additions to each pod. Additions that could endanger a member are rejected.
                   type: object
                   default: {}
                   properties:
@@ -335,7 +361,9 @@ spec:
                       <<: *annotations
                       description: Annotations of each pod.
                     env:
-                      description: Environment variables of the broker's container, such as a proxy or a time zone. Variables that are settings of the broker are refused; use spec.config.
+                      description: >-
+                        Environment variables of the broker container, such as a proxy or a time zone. Broker settings
+                        are rejected here; use spec.config.
                       type: array
                       maxItems: 64
                       items:
@@ -360,7 +388,9 @@ spec:
                               'TLS_ENABLED', 'TLS_VERIFY_SKIP', 'TOKEN_DURATION'])
                             message: the broker reads this variable as a setting; use spec.config
                     containers:
-                      description: Containers beside the broker, such as a log shipper. They have the same restrictions as the broker, and may not use its disk or its secrets.
+                      description: >-
+                        Sidecar containers, such as a log shipper. They run with the broker's restrictions, and cannot
+                        mount its volume or Secrets.
                       type: array
                       maxItems: 8
                       items:
@@ -375,7 +405,9 @@ spec:
                             type: object
                             properties: *resources
                           ports:
-                            description: Ports of the container. The network policy opens them to the peers that may reach the clients' port or the metrics.
+                            description: >-
+                              Ports of the container. The NetworkPolicy opens them to the peers that may reach the
+                              client or metrics ports.
                             type: array
                             maxItems: 16
                             items:
@@ -385,14 +417,14 @@ spec:
                               properties:
                                 name: {type: string, description: Name of the port., maxLength: 15}
                                 containerPort: {type: integer, description: Number of the port., minimum: 1, maximum: 65535}
-                                hostPort: {type: integer, description: "A port of the node, which is refused.", format: int32}
+                                hostPort: {type: integer, description: Not allowed., format: int32}
                               x-kubernetes-validations:
                                 - rule: "!has(self.hostPort) || self.hostPort == 0"
                                   message: a container beside the broker may not take a port of the node
                                 - rule: "!(self.containerPort in [2221, 7878, 1111]) && (!has(self.name) || !(self.name in ['grpc', 'http', 'peer']))"
                                   message: this port is the broker's
                           volumeMounts:
-                            description: Mounts of volumes in podTemplate.volumes. Other volumes are refused.
+                            description: Mounts of volumes from podTemplate.volumes. Other volumes are rejected.
                             type: array
                             maxItems: 32
                             items:
@@ -406,18 +438,18 @@ spec:
                                 - rule: "!(self.name in ['data', 'config', 'peer', 'admin', 'seed', 'recovery', 'tls', 'tmp'])"
                                   message: this volume is the operator's
                           securityContext:
-                            description: Further restrictions of the container. A value that gives it more rights is refused.
+                            description: Further restrictions of the container. Values that add privileges are rejected.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
-                              privileged: {type: boolean, description: Refused when true.}
-                              allowPrivilegeEscalation: {type: boolean, description: Refused when true.}
-                              runAsNonRoot: {type: boolean, description: Refused when false.}
+                              privileged: {type: boolean, description: Must not be true.}
+                              allowPrivilegeEscalation: {type: boolean, description: Must not be true.}
+                              runAsNonRoot: {type: boolean, description: Must not be false.}
                               runAsUser: {type: integer, description: Any user except 0., format: int64}
-                              readOnlyRootFilesystem: {type: boolean, description: Refused when false. Mount an emptyDir where the container writes.}
-                              procMount: {type: string, description: Refused unless Default., maxLength: 32}
+                              readOnlyRootFilesystem: {type: boolean, description: Must not be false. Mount an emptyDir where the container writes.}
+                              procMount: {type: string, description: Must be Default., maxLength: 32}
                               seccompProfile:
-                                description: The seccomp profile, as for a pod. Unconfined is refused.
+                                description: The seccomp profile. Unconfined is rejected.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -451,7 +483,8 @@ spec:
                           - rule: self.name != 'broker'
                             message: the container broker is the operator's
                     volumes:
-                      description: Volumes for the additional containers. The members' own volumes cannot be replaced, and directories of the node are refused.
+                      description: >-
+                        Volumes for the sidecars. They cannot replace the members' own volumes, or use hostPath.
                       type: array
                       maxItems: 16
                       items:
@@ -461,7 +494,7 @@ spec:
                         properties:
                           name: {type: string, description: Name of the volume., minLength: 1, maxLength: 63}
                           hostPath:
-                            description: A directory of the node, which is refused.
+                            description: Not allowed.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                         x-kubernetes-validations:
@@ -474,15 +507,14 @@ spec:
                       type: string
                       maxLength: 253
                 tls:
-                  description: Encryption of all listeners. Certificates are renewed and replaced without a restart.
+                  description: TLS for all listeners. Certificates are renewed and rotated without a restart.
                   type: object
                   default: {mode: SelfSigned, duration: 2160h, renewBefore: 720h, caDuration: 87600h}  # the rules below need them
                   properties:
                     mode:
                       description: >-
-                        SelfSigned: the operator creates a CA and the certificates. CertManager: cert-manager creates them, with
-                        issuerRef. Secret: you create them, in secretName. Disabled: there is no TLS. TLS cannot be switched on
-                        or off later.
+                        Source of the certificates. SelfSigned uses the operator's own CA, CertManager uses issuerRef,
+                        and Secret uses secretName. Disabled turns TLS off. TLS cannot be enabled or disabled later.
                       type: string
                       enum: [SelfSigned, CertManager, Secret, Disabled]
                       default: SelfSigned
@@ -505,7 +537,7 @@ spec:
                       enum: [Required, None]
                       default: None
                     extraNames:
-                      description: Further host names or addresses, without ports, at which clients reach the Service.
+                      description: Additional host names or addresses, without ports, at which clients reach the Service.
                       type: array
                       maxItems: 32
                       items: {type: string, minLength: 1, maxLength: 253, pattern: "^((\\*\\.)?[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9])?(\\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9])?)*|([0-9A-Fa-f]{1,4}:){7}[0-9A-Fa-f]{1,4}|([0-9A-Fa-f]{1,4}:){6}[0-9]{1,3}(\\.[0-9]{1,3}){3}|([0-9A-Fa-f]{1,4}(:[0-9A-Fa-f]{1,4}){0,6})?::([0-9A-Fa-f]{1,4}:){0,6}([0-9A-Fa-f]{1,4}|[0-9]{1,3}(\\.[0-9]{1,3}){3})?)$"}
@@ -515,7 +547,7 @@ spec:
                       pattern: ^[0-9]{1,6}(h|m|s)$
                       default: 2160h
                     renewBefore:
-                      description: How long before its end a certificate is renewed; at least 5m.
+                      description: How long before expiry a certificate is renewed; at least 5m.
                       type: string
                       pattern: ^[0-9]{1,6}(h|m|s)$
                       default: 720h
@@ -525,7 +557,7 @@ spec:
                       pattern: ^[0-9]{1,6}(h|m|s)$
                       default: 87600h
                     rotateCA:
-                      description: Change this text to get a new CA. Only with SelfSigned.
+                      description: Set a new value to rotate the CA. Only with SelfSigned.
                       type: string
                       maxLength: 63
                   x-kubernetes-validations:
@@ -544,19 +576,24 @@ spec:
                     - rule: duration(self.duration) < duration(self.caDuration)
                       message: tls.duration must be less than tls.caDuration
                 restarts:
-                  description: When members may be restarted for a change. A change that comes from an upgrade of the operator always waits for an approval or a window.
+                  description: >-
+                    When rolling restarts may run. Restarts caused by an operator upgrade always wait for an approval or
+                    a maintenance window.
                   type: object
                   default: {}
                   properties:
                     policy:
                       description: >-
-                        Automatic: a change of this resource restarts members at once, or in the next window if there are windows.
-                        Approval: the restart waits for the annotation sybline.io/approve-restart, or for a window.
+                        With Automatic, a spec change restarts members at once, or in the next window if windows are
+                        set. With Approval, the restart waits for the annotation sybline.io/approve-restart, or for a
+                        window.
                       type: string
                       enum: [Automatic, Approval]
                       default: Automatic
                     windows:
-                      description: Hours of the week in which members may be restarted for pending changes. Members that are not restarted when a window ends wait for the next one, or for an approval.
+                      description: >-
+                        Weekly maintenance windows for pending restarts. Members that remain when a window closes wait
+                        for the next one, or for an approval.
                       type: array
                       maxItems: 16
                       items:
@@ -564,20 +601,20 @@ spec:
                         required: [start, hours]
                         properties:
                           days:
-                            description: Days on which the window begins. If absent, it begins every day.
+                            description: Days on which the window opens. Defaults to every day.
                             type: array
                             maxItems: 7
                             items: {type: string, enum: [Mon, Tue, Wed, Thu, Fri, Sat, Sun]}
-                          start: {type: string, description: "When the window begins, such as 02:30.", pattern: '^([01][0-9]|2[0-3]):[0-5][0-9]$'}
-                          hours: {type: integer, description: Length of the window., minimum: 1, maximum: 24}
-                          timeZone: {type: string, description: "Time zone of start, such as Europe/Berlin. If absent, UTC.", maxLength: 63}
+                          start: {type: string, description: "Local time at which the window opens, such as 02:30.", pattern: '^([01][0-9]|2[0-3]):[0-5][0-9]$'}
+                          hours: {type: integer, description: Length of the window in hours., minimum: 1, maximum: 24}
+                          timeZone: {type: string, description: "Time zone of start, such as Europe/Berlin. Defaults to UTC.", maxLength: 63}
                 monitoring:
                   description: Settings for the Prometheus operator.
                   type: object
                   default: {}
                   properties:
                     podMonitor:
-                      description: Create a PodMonitor. If its resource definition is missing, the condition Monitored says so.
+                      description: Creates a PodMonitor. The Monitored condition reports if its CRD is missing.
                       type: boolean
                       default: false
                     secretName:
@@ -592,26 +629,28 @@ spec:
                       additionalProperties: {type: string}
                       x-kubernetes-validations: *own
                     interval:
-                      description: How often Prometheus reads the metrics of the members.
+                      description: Scrape interval.
                       type: string
                       pattern: '^[1-9][0-9]{0,3}(s|m)$'
                       default: 30s
                 console:
-                  description: The web console. It keeps nothing, so it may restart at any time.
+                  description: The web console. It is stateless, and may restart at any time.
                   type: object
                   default: {}
                   properties:
                     enabled:
-                      description: Run it. `kubectl port-forward svc/<name>-console 8080` leads to it.
+                      description: Deploys the console. Reach it with `kubectl port-forward svc/<name>-console 8080`.
                       type: boolean
                       default: false
                     secretName:
-                      description: A Secret with the certificate that it presents to members, as tls.crt and tls.key. Needed if tls.clientAuth is Required.
+                      description: >-
+                        Secret with the client certificate that the console presents to members, in tls.crt and tls.key.
+                        Required if tls.clientAuth is Required.
                       type: string
                       minLength: 1
                       maxLength: 253
                     resources:
-                      description: Resources of its container. If absent, it requests 20m and 64Mi.
+                      description: Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     ingress:
@@ -619,27 +658,30 @@ spec:
                       type: object
                       default: {}
                       properties:
-                        host: {type: string, description: "Host name, such as console.example.com. If absent, there is no Ingress.", minLength: 1, maxLength: 253}
-                        path: {type: string, description: "Path that the console is served under, such as /sybline. The controller need not strip it. If absent, /.", pattern: "^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?$", minLength: 1, maxLength: 253}
-                        https: {type: boolean, description: "Accept logins by HTTPS only. Set it if the certificate comes from an annotation or a load balancer; tlsSecretName implies it."}
-                        className: {type: string, description: "The class of the Ingress. If absent, the default one.", minLength: 1, maxLength: 253}
-                        tlsSecretName: {type: string, description: A Secret with the certificate for the host. The console then takes logins by HTTPS only., minLength: 1, maxLength: 253}
+                        host: {type: string, description: "Host name, such as console.example.com. Without it, no Ingress is created.", minLength: 1, maxLength: 253}
+                        path: {type: string, description: "Path prefix of the console, such as /sybline. The controller need not strip it. Defaults to /.", pattern: "^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?$", minLength: 1, maxLength: 253}
+                        https: {type: boolean, description: Accepts logins over HTTPS only. Set it if the certificate comes from an annotation or a load balancer; tlsSecretName implies it.}
+                        className: {type: string, description: IngressClass. Defaults to the default class., minLength: 1, maxLength: 253}
+                        tlsSecretName: {type: string, description: Secret with the certificate for the host. The console then accepts logins over HTTPS only., minLength: 1, maxLength: 253}
                         annotations:
                           description: Annotations of the Ingress, for its controller.
                           type: object
                           maxProperties: 64
                           additionalProperties: {type: string}
                 networkPolicy:
-                  description: The programs that may reach the members. Members and the operator always reach each other.
+                  description: Restricts who may connect to the members. Members and the operator are always allowed.
                   type: object
                   default: {}
                   properties:
                     enabled:
-                      description: Create a NetworkPolicy. Without it, every pod can reach every port, including the port between members.
+                      description: >-
+                        Creates a NetworkPolicy. Without it, every pod can reach every port, including the peer port.
                       type: boolean
                       default: true
                     clients: &peers
-                      description: Peers that may reach the clients' ports, gRPC and REST. The fields are those of a NetworkPolicy. If absent, all peers may; if the list is empty, none may.
+                      description: >-
+                        NetworkPolicy peers that may reach the gRPC and REST ports. If absent, all are allowed; an empty
+                        list allows none.
                       type: array
                       maxItems: 32
                       items:
@@ -689,32 +731,32 @@ spec:
                     metrics:
                       <<: *peers
                       description: >-
-                        Peers that may reach the metrics, such as Prometheus. If absent, all peers may; if the list is empty,
-                        none may. Members serve REST on the metrics port only if all of these peers are also in clients, or if
-                        clients is absent.
+                        NetworkPolicy peers that may scrape the metrics. If absent, all are allowed; an empty list
+                        allows none. The metrics port also serves REST if clients is absent or includes all of these
+                        peers.
                 paused:
-                  description: If true, the operator changes nothing. Members go on serving.
+                  description: Pauses reconciliation. Members keep serving.
                   type: boolean
                   default: false
             status:
-              description: The last observed state. The operator writes it when it changes.
+              description: Most recently observed state of the cluster.
               type: object
               properties:
-                observedGeneration: {type: integer, format: int64, description: The generation of the resource that this status is about.}
-                phase: {type: string, description: "The present state, in one sentence."}
-                nextStep: {type: string, description: "The step under way, or what the operator waits for before the next one; empty when nothing is left to do."}
+                observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
+                phase: {type: string, description: "Current state, in one sentence."}
+                nextStep: {type: string, description: "The step in progress, or what the operator is waiting for. Empty when the cluster is up to date."}
                 image: {type: string, description: The broker's image that pods are created with.}
                 replicas: {type: integer, description: Number of pods.}
-                readyReplicas: {type: integer, description: Number of pods that serve clients.}
+                readyReplicas: {type: integer, description: Number of ready pods.}
                 selector: {type: string, description: Label selector of the pods. The scale subresource needs it.}
-                clusterUid: {type: string, description: "A number that was drawn when the cluster was founded. Since then, no pod may found another cluster."}
-                storageSize: {type: string, maxLength: 32, description: "The size that every disk has at least. spec.storage.size may be reduced to it."}
-                configurationVersion: {type: integer, format: int64, description: Version of the membership. Each change of the members adds one.}
-                leader: {type: string, description: The pod of the member that leads.}
-                stateVersion: {type: integer, description: "Version of the replicated state. It rises when every member knows the next version, for example after an upgrade. Absent if the members do not report it."}
+                clusterUid: {type: string, description: "Random id that the cluster got at bootstrap. While it is set, no pod may bootstrap another cluster."}
+                storageSize: {type: string, maxLength: 32, description: "Size of the smallest volume, and the lower bound of spec.storage.size."}
+                configurationVersion: {type: integer, format: int64, description: "Version of the membership configuration, incremented by each change."}
+                leader: {type: string, description: Pod of the current leader.}
+                stateVersion: {type: integer, description: "Version of the replicated state. It rises once all members support the next version, for example after an upgrade. Absent if the members do not report it."}
                 stateVersionHeldBackBecause: {type: string, description: "The members that prevent a higher stateVersion, such as a member that still runs the earlier release. Empty if there is none."}
                 tolerates:
-                  description: How many losses at the same time the cluster survives now, even if they hit the most important nodes or disks. Three members on three nodes survive one loss.
+                  description: Number of simultaneous failures that the cluster tolerates now, in the worst case.
                   type: object
                   properties:
                     nodes: {type: integer, description: Nodes that may fail before the service stops.}
@@ -734,7 +776,7 @@ spec:
                     tls: {type: string, description: The Secret with the certificate of the members.}
                     clientCAConfigMap: {type: string, description: The ConfigMap whose ca.crt clients trust.}
                 pendingRestart:
-                  description: The pods that a change would restart, and the reason why they are not restarted yet.
+                  description: The pending rolling restart, and what it waits for.
                   type: object
                   properties:
                     cause: {type: string, description: "The origin of the change: spec or operator."}
@@ -754,17 +796,17 @@ spec:
                   type: object
                   properties:
                     mode: {type: string, description: The value of spec.tls.mode that is in use.}
-                    phase: {type: string, description: "Serving, or the phase of a replacement."}
+                    phase: {type: string, description: "Serving, or the phase of a CA rotation."}
                     serial: {type: string, description: Serial number of the members' certificate.}
-                    notAfter: {type: string, format: date-time, description: End of the certificate.}
-                    caNotAfter: {type: string, format: date-time, description: End of its CA.}
-                    rotateCA: {type: string, description: The last text of spec.tls.rotateCA for which a new CA was created.}
+                    notAfter: {type: string, format: date-time, description: Expiry time of the certificate.}
+                    caNotAfter: {type: string, format: date-time, description: Expiry time of its CA.}
+                    rotateCA: {type: string, description: The last value of spec.tls.rotateCA that was carried out.}
                 recovery:
-                  description: The state of the remaining disks after a majority of members was lost. docs/operations/quorum-loss.md explains what to do.
+                  description: State of the surviving members after quorum loss. See docs/operations/quorum-loss.md.
                   type: object
                   properties:
                     survivors:
-                      description: Members that answer, and what they report about themselves.
+                      description: Members that respond, and the state of their logs.
                       type: array
                       items:
                         type: object
@@ -773,17 +815,17 @@ spec:
                           name: {type: string, description: Name of the pod.}
                           memberId: {type: string, description: Id of the member on its disk.}
                           lastTerm: {type: integer, format: int64, description: Term of its last log entry.}
-                          lastIndex: {type: integer, format: int64, description: Number of its last log entry.}
-                          commitIndex: {type: integer, format: int64, description: Number of the last entry that it knows to be on a majority of disks.}
+                          lastIndex: {type: integer, format: int64, description: Index of its last log entry.}
+                          commitIndex: {type: integer, format: int64, description: Index of the last entry that it knows to be committed.}
                     missing:
-                      description: Members that do not answer.
+                      description: Members that do not respond.
                       type: array
                       items: {type: string}
-                    advised: {type: string, description: The survivor with the longest log.}
+                    advised: {type: string, description: The survivor with the most up-to-date log.}
                     request: {type: string, description: The value of the annotation sybline.io/recover-quorum that begins the recovery.}
                     phase: {type: string, description: The phase of the recovery.}
                 members:
-                  description: One row for each member, and for each pod that is not a member yet.
+                  description: One entry for each member, and for each pod that has not joined yet.
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
@@ -792,20 +834,23 @@ spec:
                     properties:
                       name: {type: string, description: Name of the pod.}
                       memberId: {type: string, description: Id of the member. Each disk has its own.}
-                      role: {type: string, description: "leader, voter, learner, or unknown for a pod that is not a member yet"}
-                      caughtUp: {type: boolean, description: Whether it has all committed messages and changes.}
-                      lagEntries: {type: integer, format: int64, description: "Number of log entries that it lacks. 0 while it is caught up, so that the status does not change with every message."}
+                      role: {type: string, description: "One of leader, voter, learner, or unknown for a pod that has not joined yet."}
+                      caughtUp: {type: boolean, description: Whether it has all committed log entries.}
+                      lagEntries: {type: integer, format: int64, description: "Replication lag in log entries. It is 0 while the member is caught up, so that the status does not change with every message."}
                       version: {type: string, description: Version of Sybline that it runs.}
                       node: {type: string, description: Node of its pod.}
                       claimUid: {type: string, description: UID of the PersistentVolumeClaim of its disk. A new UID means a new disk.}
-                      ready: {type: boolean, description: Whether its pod serves clients.}
-                      trouble: {type: string, description: "The reason that Kubernetes gives if its pod does not run."}
-                      safeToStop: {type: boolean, description: Whether the members allow that it is stopped now.}
+                      ready: {type: boolean, description: Whether its pod is ready.}
+                      trouble: {type: string, description: "Why its pod is not running, as reported by Kubernetes."}
+                      safeToStop: {type: boolean, description: Whether it can be stopped now without affecting clients.}
                       blockedBy: {type: string, description: Why it is not safe to stop.}
                       certificateSerial: {type: string, description: Serial number of the certificate that it presented last.}
-                      settings: {type: string, description: "inForce, pending, or the reason why the member refuses the settings."}
+                      settings: {type: string, description: "One of inForce (applied), pending, or the reason why the member rejects the settings."}
                 conditions:
-                  description: Available is True when the cluster serves clients. A new cluster serves them when a majority of its members votes. Ready sums up the other conditions, which are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid, Monitored, Console and Paused. `kubectl wait --for=condition=Ready` waits for a cluster.
+                  description: >-
+                    The conditions are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid,
+                    Monitored, Console, Paused, and Ready, which summarises the others. Available is True when the
+                    cluster serves clients, which a new cluster does once a majority of its members vote.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -815,7 +860,7 @@ spec:
                     properties:
                       type: {type: string, description: Type of the condition.}
                       status: {type: string, description: Whether the condition is true., enum: ["True", "False", "Unknown"]}
-                      reason: {type: string, description: "The reason, in one word."}
-                      message: {type: string, description: "The reason, in a sentence."}
+                      reason: {type: string, description: Machine-readable reason.}
+                      message: {type: string, description: Human-readable details.}
                       observedGeneration: {type: integer, format: int64, description: The generation of the resource that the condition is about.}
                       lastTransitionTime: {type: string, format: date-time, description: Time of the last change of status.}
