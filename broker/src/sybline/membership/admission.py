@@ -1,7 +1,7 @@
-"""Which members may connect. Each side of a connection judges the other one after that has proved itself. No I/O.
+"""Decides which members may connect. Each side checks the other after authenticating it. No I/O.
 
-Raft itself refuses no member, because one that lags behind does not know which members have joined (thesis 4.1). But
-three kinds of members would break its assumptions or cause trouble, so they are refused: members of another cluster,
+Raft itself rejects no member, because one that lags behind does not know which members have joined (thesis 4.1). But
+three kinds of members would break its assumptions or disrupt it, so they are rejected: members of another cluster,
 members that lost their disk, and removed members.
 """
 
@@ -13,7 +13,7 @@ from sybline.membership.configuration import Configuration
 
 
 class RefusalKind(IntEnum):
-    """The kind of a refusal. The refused member stops on LOST_DISK, and takes note of REMOVED."""
+    """The kind of a rejection. The rejected member stops on LOST_DISK, and records REMOVED."""
 
     OTHER = 0
     ANOTHER_CLUSTER = 1
@@ -23,7 +23,7 @@ class RefusalKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A refused connection, and the reason."""
+    """A rejected connection, and the reason."""
 
     kind: RefusalKind
     text: str
@@ -35,27 +35,27 @@ class Introduction:
 
     member: int
     name: str = ""
-    cluster_uid: int = 0  # 0: as far as it knows, its cluster has not formed yet
-    version: int = 0  # of its configuration in force
+    cluster_uid: int = 0  # 0 if, as far as it knows, its cluster has not formed yet
+    version: int = 0  # of its effective configuration
     is_blank: bool = False  # it has never voted and has no entries
-    known_state_version: int = 1  # the newest version of the replicated state that its program knows
+    known_state_version: int = 1  # the newest version of the replicated state that it supports
 
 
 @dataclass(frozen=True, slots=True)
 class AdmissionFacts:
-    """The facts about its own cluster by which a member judges another member."""
+    """What a member knows about its own cluster when it admits a peer."""
 
     own: Introduction
-    configuration: Configuration  # in force
+    configuration: Configuration  # the effective one
     committed_version: int
-    # Members of the committed configuration or a later one, and removed members that are still being told.
+    # Members of the committed configuration or a later one, and removed members that are still being notified.
     known: AbstractSet[int]
-    is_proven: bool = True  # members prove themselves, with a secret or with certificates
-    state_version: int = 1  # of the replicated state, in force
+    is_proven: bool = True  # whether members authenticate, with a secret or with certificates
+    state_version: int = 1  # the effective version of the replicated state
 
 
 def judge(facts: AdmissionFacts, peer: Introduction) -> Refusal | None:
-    """Return the reason to refuse a member; None: accept it."""
+    """Return the reason to reject a member, or None to accept it."""
     own, configuration = facts.own, facts.configuration
     if own.cluster_uid and peer.cluster_uid and own.cluster_uid != peer.cluster_uid:
         text = (
@@ -75,8 +75,8 @@ def judge(facts: AdmissionFacts, peer: Introduction) -> Refusal | None:
         return None
     if configuration.ids == (own.member,):
         # The only member of a cluster has no peers. If its disk was emptied and it started with `bootstrap`, it began
-        # another cluster and must not vote in the old one. The comparison above does not notice this while the peer
-        # does not know the number of the old cluster.
+        # another cluster and must not vote in the old one. The comparison above misses this as long as the peer does
+        # not know the old cluster's UID.
         text = f"member {peer.member} was not added to this cluster of one member"
         return Refusal(RefusalKind.OTHER, text)
     if not facts.is_proven:
@@ -89,9 +89,9 @@ def judge(facts: AdmissionFacts, peer: Introduction) -> Refusal | None:
 
 
 def _judge_blank(configuration: Configuration, peer: Introduction) -> Refusal | None:
-    """Judge a member with an empty disk after the cluster has formed.
+    """Check a member with an empty disk after the cluster has formed.
 
-    It cannot prove anything, so it must be known here.
+    It has no configuration to show, so it must be known here.
     """
     if peer.member in configuration.learners:
         return None

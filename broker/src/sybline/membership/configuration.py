@@ -1,8 +1,8 @@
-"""The members of a cluster: one version of the configuration, its changes, its bytes, and its history. No I/O.
+"""The cluster configuration: its members, changes, encoding, and history. No I/O.
 
-A configuration is an entry of the log, and the latest one counts, committed or not (thesis 4.1). Each change affects
-one member, so every majority before the change shares a member with every majority after it. This module decides
-whether a change makes sense; `quorums.py` decides whether it may be made now.
+A configuration is a log entry, and the latest one is effective, committed or not (thesis 4.1). Each change affects one
+member, so every majority before the change overlaps every majority after it. This module decides whether a change is
+valid; `quorums.py` decides whether it may be made now.
 """
 
 from bisect import bisect_right
@@ -27,7 +27,7 @@ class UnknownConfiguration(Exception):
 
 
 class ChangeReason(Enum):
-    """The reason why a change is refused."""
+    """The reason why a change is rejected."""
 
     VERSION = "version"
     PENDING = "pending"
@@ -42,10 +42,10 @@ class ChangeReason(Enum):
 
 
 class ChangeRefused(NotApplied):
-    """A change of members was certainly not made."""
+    """A membership change was definitely not made."""
 
     status = "FAILED_PRECONDITION"
-    retry_safe: ClassVar[bool] = False  # the same request would be refused again
+    retry_safe: ClassVar[bool] = False  # the same request would be rejected again
 
     def __init__(self, reason: ChangeReason, text: str) -> None:
         super().__init__(text)
@@ -58,7 +58,7 @@ class MemberInfo(Struct, frozen=True):
 
     id: MemberNumber
     name: Name
-    address: Address  # "host:port", where other members reach it; "": not known
+    address: Address  # the "host:port" of its peer listener; empty if unknown
     voter: bool  # otherwise it is a learner, which gets the log but has no vote
 
 
@@ -90,7 +90,7 @@ class UpdateAddress(Struct, frozen=True, tag="address"):
 
 
 class TakeMessages(Struct, frozen=True, tag="take messages"):
-    """Let a new cluster take messages although fewer members vote than it was founded for."""
+    """Let a new cluster accept messages although it has fewer voters than it was bootstrapped for."""
 
 
 MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | TakeMessages
@@ -100,11 +100,12 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
     """One version of the membership."""
 
     version: int  # each change adds one
-    # a random number, drawn once by the first leader that has heard every first member; 0: not drawn yet
+    # Random, and picked once by the first leader that has heard from every bootstrap member; 0 until then.
     cluster_uid: int
     members: tuple[MemberInfo, ...]  # in the order in which they joined
-    # A new cluster takes no messages before so many members vote, because its first disk may be lost with all of them.
-    # From then on it is 0, whatever happens to the members. Members of release 0.1.0 do not know it and leave it out.
+    # A new cluster rejects messages until it has this many voters, because all of them could be lost with its first
+    # disk. From then on it stays 0, whatever happens to the members. Members of release 0.1.0 do not know this field
+    # and drop it.
     voters_awaited: int = 0
 
     @property
@@ -123,11 +124,11 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
         return tuple(member.id for member in self.members)
 
     def get(self, member: int) -> MemberInfo | None:
-        """Return a member; None: the configuration does not have it."""
+        """Return a member, or None if the configuration does not have it."""
         return next((each for each in self.members if each.id == member), None)
 
 
-# Of a new member that joins a cluster. It takes no messages before it knows whether its cluster does.
+# The configuration of a joining member. It rejects messages until it knows whether its cluster accepts them.
 NO_MEMBERS: Final = Configuration(0, 0, (), voters_awaited=1)
 
 
@@ -222,7 +223,7 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
 
 
 def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
-    """Return the configuration of a cluster that has formed and drawn this number."""
+    """Return the configuration of a cluster that has formed with this UID."""
     return structs.replace(configuration, version=configuration.version + 1, cluster_uid=uid)
 
 
@@ -251,7 +252,7 @@ def _next(configuration: Configuration, members: tuple[MemberInfo, ...]) -> Conf
 
 
 def _still_awaited(voters_awaited: int, members: Iterable[MemberInfo]) -> int:
-    """Return the number of voters that are waited for; 0: so many vote."""
+    """Return the number of voters to wait for, or 0 once there are that many."""
     return 0 if sum(member.voter for member in members) >= voters_awaited else voters_awaited
 
 
@@ -285,26 +286,26 @@ class ConfigurationHistory:
     """The configurations in a log: a first one, called the base, and all later ones."""
 
     def __init__(self, base: Configuration, base_index: int = 0) -> None:
-        """`base` counts from `base_index` on."""
+        """`base` is effective from `base_index` on."""
         self._indexes = [base_index]
         self._configurations = [base]
 
     @property
     def current(self) -> Configuration:
-        """Return the configuration in force."""
+        """Return the effective configuration."""
         return self._configurations[-1]
 
     @property
     def index(self) -> int:
-        """Return the index of the configuration in force. The base's index is at most that of the checkpoint."""
+        """Return the index of the effective configuration. The base's index is at most that of the checkpoint."""
         return self._indexes[-1]
 
     def at(self, index: int) -> Configuration:
-        """Return the configuration that was in force when `index` was the last entry, or the base if it is later."""
+        """Return the configuration that was effective when `index` was the last entry, or the base if it is later."""
         return self._configurations[max(0, bisect_right(self._indexes, index) - 1)]
 
     def since(self, index: int) -> Sequence[Configuration]:
-        """Return the configuration that was in force at `index`, and all later ones."""
+        """Return the configuration that was effective at `index`, and all later ones."""
         return self._configurations[max(0, bisect_right(self._indexes, index) - 1) :]
 
     def append(self, index: int, configuration: Configuration) -> None:
@@ -319,7 +320,7 @@ class ConfigurationHistory:
             self._configurations.pop()
 
     def drop_before(self, index: int) -> None:
-        """Make the configuration in force at `index` the base, because a checkpoint was made there."""
+        """Make the effective configuration at `index` the base, because a checkpoint was made there."""
         runs = max(0, bisect_right(self._indexes, index) - 1)
         del self._indexes[:runs], self._configurations[:runs]
 

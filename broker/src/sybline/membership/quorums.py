@@ -1,6 +1,6 @@
-"""How many members make a majority, and whether a change of members leaves one that is healthy. No I/O.
+"""Quorum sizes, and whether a membership change leaves a healthy quorum. No I/O.
 
-Raft stays correct without the rules on changes. They keep an administrator from stopping the cluster by mistake.
+Raft stays correct without these checks. They keep an administrator from causing an outage by mistake.
 """
 
 from collections.abc import Set as AbstractSet
@@ -15,21 +15,21 @@ def needed(voters: int) -> int:
 
 
 def others_to_meet(voters: int) -> int:
-    """Return how many other members a first member must meet before its empty disk counts as a new one.
+    """Return how many peers a bootstrap member must meet before its empty disk counts as a new one.
 
     This member may have voted before its disk was emptied. Every majority that it could have been part of includes at
-    least one of so many other members.
+    least one of that many peers.
     """
     return min(voters - 1, voters - needed(voters) + 1)
 
 
 def is_fit(*, lag_entries: int, heard_age_s: float, heard_s: float) -> bool:
-    """Return whether a member is healthy: heard by the leader within `heard_s` seconds, and lacking few entries."""
+    """Return whether a member is healthy: it responded to the leader within `heard_s` seconds, and has little lag."""
     return heard_age_s <= heard_s and lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX
 
 
 def check_promotion(member: int, *, lag_entries: int, heard_age_s: float, heard_s: float) -> None:
-    """Refuse to promote a learner that is not healthy.
+    """Reject the promotion of a learner that is not healthy.
 
     Raises:
         ChangeRefused: NOT_CAUGHT_UP.
@@ -43,7 +43,7 @@ def check_promotion(member: int, *, lag_entries: int, heard_age_s: float, heard_
 
 
 def check_quorum(after: Configuration, fit: AbstractSet[int]) -> None:
-    """Refuse a change that would leave too few healthy voters.
+    """Reject a change that would leave too few healthy voters.
 
     Raises:
         ChangeRefused: WOULD_BREAK_QUORUM.

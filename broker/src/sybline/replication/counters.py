@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class Observer(Protocol):
-    """Gets durations, in seconds, as they happen. It is called on the loop."""
+    """Receives durations in seconds. It is called on the loop."""
 
     def fsync_seconds(self, seconds: float) -> None:
         """One write and sync of the log took this long."""
@@ -32,16 +32,16 @@ class NoObserver:
 
 @dataclass(frozen=True, slots=True)
 class StorageUse:
-    """How much a member stores, and how much of an image has arrived."""
+    """A member's disk usage, and the progress of an incoming snapshot."""
 
     log_segments: int = 0
     cold_files: int = 0
     cold_bytes: int = 0
-    # Files that were rewritten without their dead messages, since the start or the last image.
+    # Files that were rewritten without their dead messages, since the start or the last snapshot.
     cold_rewrites: int = 0
     checkpoint_bytes: int = 0
     image_received_bytes: int = 0
-    image_bytes: int = 0  # 0: no image is being received
+    image_bytes: int = 0  # 0 if no snapshot is being received
 
 
 class Counters:
@@ -66,7 +66,7 @@ class Counters:
     def __init__(self) -> None:
         self.apply_errors = 0  # replies INTERNAL (C-9)
         self.entries_applied = 0
-        self.forwarded_in = 0  # proposals of other members that this leader took
+        self.forwarded_in = 0  # proposals that other members forwarded to this leader
         self.forwarded_out = 0  # own proposals sent to the leader
         self.handshakes_refused = 0  # in either direction
         self.leader_changes = 0
@@ -74,6 +74,6 @@ class Counters:
         self.peer_connections_lost = 0
         self.peer_frames_refused = 0  # connections closed for a frame that does not parse
         self.peer_stalled = 0  # connections closed because the peer left too much unread
-        self.proposals_refused = 0  # definitely not appended here
+        self.proposals_refused = 0  # proposals that were definitely not appended here
         self.images_installed = 0
         self.ticks_proposed = 0

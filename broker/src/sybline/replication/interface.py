@@ -28,8 +28,8 @@ class PeerStatus:
     lag_entries: int
     last_answer_age_s: float
     connected: bool
-    image_sent_bytes: int = 0  # of the image that is being sent to it
-    image_bytes: int = 0  # 0: no image is being sent to it
+    image_sent_bytes: int = 0  # of the snapshot that is being sent to it
+    image_bytes: int = 0  # 0 if no snapshot is being sent to it
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +40,9 @@ class ReplicationStatus:
     role: str  # "leader", "follower", "candidate"
     term: int
     leader: int | None
-    ready: bool  # leader: its no-op is applied; follower: it has applied what the leader it knows has committed (C-7)
+    ready: bool  # a leader has applied its no-op; a follower has applied all that its leader has committed (C-7)
     has_caught_up: bool  # it was ready at least once since its start
-    quorum_confirmed: bool  # leader only: heard from a quorum within one election time-out (C-5)
+    quorum_confirmed: bool  # leader only: heard from a quorum within one election timeout (C-5)
     commit_index: int
     applied_index: int
     first_index: int
@@ -53,35 +53,35 @@ class ReplicationStatus:
     configuration_version: int = 0
     last_log_term: int = 0  # of the last entry
     removed: bool = False  # it belonged to the cluster once, and was removed
-    formed: bool = True  # it knows that its cluster has formed; before that no command is taken
+    formed: bool = True  # it knows that its cluster has formed; no command is accepted before that
     leader_commit: int = 0  # the highest index that it knows to be committed; its own log may end before it
-    lacks_room: bool = False  # its disk has no room for the leader's image, which it needs to catch up
+    lacks_room: bool = False  # its disk has no space for the snapshot that it needs to catch up
 
 
 class MemberView(Struct, frozen=True):
     """One member as another one sees it. Only the leader knows more than `info`."""
 
     info: MemberInfo
-    match_index: int  # up to here its disk has the leader's log; 0: not known
+    match_index: int  # its disk has the leader's log up to this index; 0 if unknown
     lag_entries: int  # entries of the leader's log that it lacks
-    heard_age_s: float  # since the newest heartbeat that it answered was sent; inf: never, or not known
+    heard_age_s: float  # age of the newest heartbeat that it acknowledged; inf if none or unknown
     connected: bool
-    # The newest version that its program knows; 0: it is not connected, or an old leader was asked.
+    # The newest state version that it supports; 0 if it is not connected, or if an older leader was asked.
     known_state_version: int = 0
 
 
 class Membership(Struct, frozen=True):
     """One member's view of the membership."""
 
-    configuration: Configuration  # in force: the latest, committed or not
+    configuration: Configuration  # the effective one: the latest, committed or not
     committed: bool
     leader: int | None
     term: int
-    member: int  # this is its view
+    member: int  # the member whose view this is
     removed: bool  # it belonged to the cluster once, and was removed
-    view_age_s: float  # how long ago this view was certainly true; inf: no leader was heard
+    view_age_s: float  # how long ago this view was last confirmed; inf if no leader was heard from
     members: tuple[MemberView, ...]  # in the order of the configuration
-    state_version: int = 1  # of the replicated state, in force
+    state_version: int = 1  # the effective version of the replicated state
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +90,8 @@ class MemberIdentity:
 
     id: int
     name: str
-    cluster_uid: int  # 0: it belongs to no formed cluster yet
-    known_state_version: int = 1  # the newest version of the replicated state that its program knows
+    cluster_uid: int  # 0 if it belongs to no formed cluster yet
+    known_state_version: int = 1  # the newest version of the replicated state that it supports
 
 
 class Add(Protocol):
@@ -101,13 +101,13 @@ class Add(Protocol):
 
 
 class Companion(Protocol):
-    """Adds commands to those of other callers, so that one commit stores both. Its methods must be quick."""
+    """Piggybacks commands on those of other callers, so that one commit stores both. Its methods must be quick."""
 
     def proposed(self, command: AnyCommand) -> None:
-        """Take note of a command that is on its way to the log: of this member or, while it leads, of any."""
+        """Observe a command on its way to the log: one of this member or, on the leader, one of any member."""
 
     def leaving(self, add: Add) -> None:
-        """Add what must follow the commands since the last call. They enter the log together now."""
+        """Add commands to the batch that is being flushed, which has all those observed since the last call."""
 
 
 class AppliedHook(NamedTuple):
@@ -126,7 +126,7 @@ class ReplicatedLog(Protocol):
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate a command, apply it here, and return the reply. `deadline_s` is seconds from now.
 
-        The command is repeated under one request id across leader changes and applied once (C-3, P-9). When this
+        The command is retried under one request id across leader changes, and applied once (C-3, P-9). When this
         returns, the entry is applied on this member too, so its bodies can be read here.
 
         Raises:
@@ -135,13 +135,13 @@ class ReplicatedLog(Protocol):
         """
 
     def begin(self, command: AnyCommand, *, deadline_s: float) -> Future[AnyReply]:
-        """Do as `propose`, but return a future at once. Cancel it if nothing waits for the reply any more."""
+        """Like `propose`, but return a future immediately. Cancel it if the reply is no longer needed."""
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here (read index).
 
-        `note` is a question that only a leader can answer. It goes to the leader's `on_note` hook, and the hook's
-        answer is returned.
+        `note` is a request that only the leader can serve. It is passed to the leader's `on_note` hook, whose response
+        is returned.
 
         Raises:
             NoLeader: no quorum confirmed a leader in time.
@@ -154,13 +154,13 @@ class ReplicatedLog(Protocol):
         """Return the log time that an entry would get now. The estimate is never ahead of the leader's clock."""
 
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
-        """Call `hear` from now on whenever entries were applied here. It must be quick.
+        """Register `hear` to be called whenever entries were applied here. It must be quick.
 
-        While `is_awaited` returns False, this member may hear `limits.NEWS_S` later that entries are committed.
+        While `is_awaited` returns False, commit notifications to this member may be delayed by `limits.NEWS_S`.
         """
 
     def accompany(self, companion: Companion) -> None:
-        """Let `companion` add commands to those of other callers from now on."""
+        """Register a source of commands that piggyback on those of other callers."""
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.
@@ -176,22 +176,22 @@ class ReplicatedLog(Protocol):
         """
 
     def status(self) -> ReplicationStatus:
-        """Return this member's own view, at once."""
+        """Return this member's local view, without blocking."""
 
     async def transfer_leadership(self, *, deadline_s: float, target: int | None = None) -> bool:
-        """Let another member lead, `target` or the one that has most of the log, and return whether it does.
+        """Transfer leadership to `target`, or to the most up-to-date voter, and return whether that succeeded.
 
-        This works on any member: a follower asks the leader. If it returns False at once, nothing has changed.
+        This works on any member: a follower asks the leader. If it returns False immediately, nothing has changed.
         """
 
     def membership(self) -> Membership:
-        """Return this member's own view, at once; it may be stale."""
+        """Return this member's local view, without blocking. It may be stale."""
 
     async def ask_leader_membership(self, *, deadline_s: float) -> Membership:
         """Return the leader's view, confirmed by a quorum after this call.
 
         Raises:
-            NoLeader: no confirmed leader answered in time.
+            NoLeader: no confirmed leader responded in time.
         """
 
     async def change_members(
@@ -200,7 +200,7 @@ class ReplicatedLog(Protocol):
         """Make one change through the leader and return the configuration once it is committed.
 
         `expected_version` is the version of the configuration that the caller has seen. With `force`, the change is
-        made even if too few voters are healthy. A leader that is to be removed hands over first.
+        made even if too few voters are healthy. A leader that is to be removed transfers leadership first.
 
         Raises:
             ChangeRefused: the change was definitely not made; the error names the reason.
@@ -212,14 +212,14 @@ class ReplicatedLog(Protocol):
         """Return the member that listens at "host:port", once it has proved that it knows the cluster's secret.
 
         Raises:
-            Unreachable: no member of this cluster answers in time.
+            Unreachable: no member of this cluster responds in time.
         """
 
     def voters_awaited(self) -> int:
-        """Return how many members have to vote before this new cluster takes messages; 0: it takes them."""
+        """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
 
     def shortage(self) -> Shortage | None:
-        """Return the shortage because of which publishes must be refused; None: publishes may go on (Z-5)."""
+        """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
 
 
 class ReplicatedState(Protocol):
@@ -245,7 +245,7 @@ class ReplicatedState(Protocol):
         """Replace the state by a saved one. An exception stops the member: never go on with an empty state."""
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
-        """Return which messages from `start` to before `end` the queues need. The answer may cover only a first part.
+        """Return which messages in [start, end) the queues need. The result may cover only a prefix of the range.
 
         A message that is not needed now is never needed later.
         """
@@ -254,9 +254,9 @@ class ReplicatedState(Protocol):
         """Return whether the queues need any message among the positions from `start` to before `end`."""
 
     def thin(self, payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-        """Return an entry's payload with only the bodies of the runs in `live`: first number and count. Any thread.
+        """Return an entry's payload with only the bodies of the runs in `live` (first number, count).
 
-        None: the entry has no messages.
+        Return None if the entry has no messages. This may be called from any thread.
         """
 
 

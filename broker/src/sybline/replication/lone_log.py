@@ -59,7 +59,7 @@ class LoneLog:
         return b""
 
     async def wait_for_leader(self, *, deadline_s: float) -> bool:
-        """Return at once: this member leads."""
+        """Return immediately, because this member is the leader."""
         return True
 
     def now_ms(self) -> int:
@@ -71,14 +71,14 @@ class LoneLog:
         self._hear.append(hear)
 
     def accompany(self, companion: Companion) -> None:
-        """Ignore it: each command is applied at once, so nothing can enter the log with another one."""
+        """Do nothing: each command is applied immediately, so there is no batch to piggyback on."""
 
     def payload(self, index: int) -> bytes:
         """Return a command."""
         return self._payloads[index - 1]
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Return that everything is in memory."""
+        """Report all entries as read, because they are in memory."""
         return len(indexes)
 
     def status(self) -> ReplicationStatus:
@@ -101,11 +101,11 @@ class LoneLog:
         )
 
     def shortage(self) -> Shortage | None:
-        """Return that there is no shortage."""
+        """Return None, because there are no resource alarms."""
         return None
 
     def voters_awaited(self) -> int:
-        """Return that the cluster is complete."""
+        """Return 0, because the cluster is complete."""
         return 0
 
     # --- the members ---
@@ -130,15 +130,15 @@ class LoneLog:
         return self.membership()
 
     async def transfer_leadership(self, *, deadline_s: float, target: int | None = None) -> bool:
-        """Return that no other member can lead."""
+        """Return False, because there is no other member."""
         return False
 
     async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
-        """Refuse the change."""
+        """Reject the change."""
         raise ChangeRefused(ChangeReason.LIMIT, "a broker for tests has one member")
 
     async def identify(self, address: str, *, deadline_s: float) -> MemberIdentity:
-        """Return that there is no other member."""
+        """Raise `Unreachable`, because there is no other member."""
         raise Unreachable("a broker for tests has one member")

@@ -1,4 +1,4 @@
-"""One member: the broker's `ReplicatedLog`, from its start to its end.
+"""One member: the broker's `ReplicatedLog`, from start to stop.
 
 A caller's command or read waits here for its outcome. The `Engine` does the work; it exists once the journal is open.
 """
@@ -44,12 +44,12 @@ log = structlog.get_logger(__name__)
 
 
 class Member(ReplicatedLog):
-    """The log over sockets and disks."""
+    """The `ReplicatedLog` of a real member, with sockets and disks."""
 
     def __init__(
         self, settings: MemberSettings, *, clock: Clock, on_note: NoteHook, observer: Observer, die: Die = end_process
     ) -> None:
-        """`die` ends the process when this member is broken. Tests pass a function that only notes it."""
+        """`die` exits the process on a fatal error. Tests pass a function that only records the call."""
         self._settings = settings
         self._clock = clock
         self._on_note = on_note
@@ -95,11 +95,11 @@ class Member(ReplicatedLog):
             await self._engine.stop()
 
     def _open_journal(self) -> Journal:
-        """Open the data directory. An empty one begins a cluster only if the settings say so."""
+        """Open the data directory. An empty one bootstraps a cluster only if the settings say so."""
         settings, member = self._settings, self._settings.member
         first = _first_members(settings)
         if not settings.bootstrap and not is_initialised(settings.data_dir):
-            member = None  # an empty disk makes a new member: the number in the settings may have been used before
+            member = None  # an empty disk is a new member, because the configured id may have been used before
         journal = Journal.open(
             settings.data_dir,
             cluster_id=settings.cluster_id,
@@ -152,7 +152,7 @@ class Member(ReplicatedLog):
         return await engine.propose(command, deadline_s=deadline_s)
 
     def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
-        """Do as `propose`, but return a future at once; see `ReplicatedLog`."""
+        """Like `propose`, but return a future immediately; see `ReplicatedLog`."""
         engine = self._engine
         if engine is None or engine.is_removed or needed_by(command) > engine.state.machine.version:
             return asyncio.ensure_future(self.propose(command, deadline_s=deadline_s))
@@ -182,21 +182,21 @@ class Member(ReplicatedLog):
         return route.leader is not None
 
     async def fail_calls_without_leader(self) -> None:
-        """While this member stops: fail all commands, waiting and new, once no leader was known for LEADER_WAIT_S.
+        """During shutdown, fail all pending and new commands once no leader was known for LEADER_WAIT_S.
 
-        The other members probably stop, too, and nothing is committed any more.
+        The other members are probably stopping too, so nothing will be committed.
         """
         while await self.wait_for_leader(deadline_s=limits.LEADER_WAIT_S):
             await self._working().route.leader_moves(limits.CALLS_END_S_MAX)
         self._working().proposals.stop()
 
     async def transfer_leadership(self, *, deadline_s: float, target: int | None = None) -> bool:
-        """Let another member lead and return whether it does; see `ReplicatedLog`. Try again until the deadline."""
+        """Transfer leadership, retrying until the deadline; see `ReplicatedLog`."""
         administration = self._working().administration
         return await administration.transfer(target=target, deadline_s=deadline_s)
 
     def membership(self) -> Membership:
-        """Return this member's own view of the members, at once."""
+        """Return this member's local view of the membership."""
         if self._engine is None:
             return Membership(
                 NO_MEMBERS,
@@ -240,7 +240,7 @@ class Member(ReplicatedLog):
         self._applied_hooks.append(AppliedHook(hear, is_awaited))
 
     def accompany(self, companion: Companion) -> None:
-        """Let `companion` add commands to those of other callers; see `ReplicatedLog`."""
+        """Register a source of piggybacked commands; see `ReplicatedLog`."""
         self._companions.append(companion)
 
     def payload(self, index: int) -> bytes:
@@ -264,7 +264,7 @@ class Member(ReplicatedLog):
         return await self._working().storage.read_ahead(indexes)
 
     def status(self) -> ReplicationStatus:
-        """Return this member's own view, at once."""
+        """Return this member's local view of Raft."""
         if self._engine is None:
             return ReplicationStatus(
                 self._settings.member or 0,
@@ -306,18 +306,18 @@ class Member(ReplicatedLog):
         )
 
     def voters_awaited(self) -> int:
-        """Return how many members have to vote before this new cluster takes messages; 0: it takes them."""
+        """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
         return 0 if self._engine is None else self._engine.node.configuration.voters_awaited
 
     def shortage(self) -> Shortage | None:
-        """Return the shortage because of which publishes must be refused; None: publishes may go on (Z-5)."""
+        """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
         engine = self._engine
         return None if engine is None else engine.pressure.shortage(engine.route.leader)
 
     # --- for metrics and the composition root ---
     @property
     def machine(self) -> StateMachine:
-        """The current state; a checkpoint of the leader replaces the object, so do not keep it."""
+        """The current state. Installing a snapshot replaces the object, so do not keep it."""
         return StateMachine() if self._engine is None else self._engine.state.machine
 
     @property
@@ -326,7 +326,7 @@ class Member(ReplicatedLog):
         return self._working().transport.port
 
     def judge_by(self, marks: Marks) -> None:
-        """Judge disk and memory by other marks from now on. Call it after `start`."""
+        """Change the disk and memory watermarks. Call this after `start`."""
         self._working().resources.judge_by(marks)
 
     @property
@@ -336,7 +336,7 @@ class Member(ReplicatedLog):
 
     @property
     def storage(self) -> StorageUse:
-        """Return how much is stored, and how much of an image has arrived."""
+        """Return the disk usage, and the progress of an incoming snapshot."""
         return StorageUse() if self._engine is None else self._engine.storage_use()
 
     @property
@@ -362,6 +362,6 @@ def _first_members(settings: MemberSettings) -> Configuration:
         names = {member: f"member-{member}" for member in names}
     names[settings.member] = settings.name
     members = [MemberInfo(m, names[m], address, voter=True) for m, address in addresses.items()]
-    # A single member draws the cluster's number at once: no other member could refuse it after the loss of its disk.
+    # A single member picks the cluster UID immediately, because no peer could reject it after the loss of its disk.
     uid = 0 if settings.peers else draw_cluster_uid(secrets.SystemRandom())
     return first_configuration(members, uid, voters_awaited=settings.voters_awaited)

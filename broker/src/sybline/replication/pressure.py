@@ -1,6 +1,6 @@
-"""Which members are short of disk or memory, and whether publishes must be refused because of that (Z-5).
+"""Tracks the disk and memory alarms of all members, and decides whether they block publishes (Z-5).
 
-Members report their shortages to each other, and each member judges by itself from these reports. No I/O.
+Members report their resource alarms to each other, and each member decides locally. This module does no I/O.
 """
 
 from collections.abc import Set as AbstractSet
@@ -12,7 +12,7 @@ from sybline.membership import quorums
 
 
 class Resource(Enum):
-    """A resource. If a member is short of one, publishes are refused; the error names the first in this order."""
+    """A resource whose alarm blocks publishes. With several alarms, the error names the first in this order."""
 
     DISK = "disk"
     MEMORY = "memory"
@@ -20,7 +20,7 @@ class Resource(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
-    """Why publishes are refused."""
+    """The resource alarm that blocks publishes."""
 
     member: int
     resource: Resource
@@ -28,14 +28,14 @@ class Shortage:
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """Where a shortage begins. It ends only well beyond the mark, so that it does not begin and end again and again."""
+    """The watermarks that raise an alarm. It clears only well beyond the watermark, so that it does not flap."""
 
     disk_low_bytes: int = limits.DISK_LOW_MARK_BYTES_DEFAULT
     disk_low_ratio: float = limits.DISK_LOW_MARK_RATIO_DEFAULT
-    memory_high_bytes: int = 0  # 0: no mark
+    memory_high_bytes: int = 0  # 0 disables the memory alarm
 
     def disk_low_mark_bytes(self, total_bytes: int) -> int:
-        """Return the free bytes below which a disk of this size is almost full: the smaller of both marks."""
+        """Return the free bytes below which a disk of this size is almost full: the smaller of both watermarks."""
         return min(self.disk_low_bytes, int(total_bytes * self.disk_low_ratio))
 
     def is_disk_low(self, *, free_bytes: int, total_bytes: int, was_low: bool) -> bool:
@@ -52,37 +52,37 @@ class Marks:
 
 
 class Pressure:
-    """The shortages of all members, as far as this member knows."""
+    """The resource alarms of all members, as far as this member knows."""
 
     __slots__ = ("_members", "_quorum", "_short")
 
     def __init__(self, members: frozenset[int]) -> None:
         self._members = members
         self._quorum = quorums.needed(len(members))
-        self._short: dict[int, AbstractSet[Resource]] = {}  # only members that are short of something
+        self._short: dict[int, AbstractSet[Resource]] = {}  # only members with an active alarm
 
     def follow(self, members: frozenset[int]) -> None:
-        """Judge by these members from now on. The shortages of other members do not count."""
+        """Set the members whose alarms count, and forget those of all others."""
         self._members = members
         self._quorum = quorums.needed(len(members))
         for member in self._short.keys() - members:
             del self._short[member]
 
     def reported(self, member: int, short_of: AbstractSet[Resource]) -> None:
-        """Note the resources that a member reports as short."""
+        """Record the active alarms that a member reports."""
         if short_of and member in self._members:
             self._short[member] = short_of
         else:
             self._short.pop(member, None)
 
     def short_of(self, member: int) -> AbstractSet[Resource]:
-        """Return the resources that a member is short of, as far as known."""
+        """Return the resources for which a member has reported an alarm."""
         return self._short.get(member, frozenset())
 
     def shortage(self, leader: int | None) -> Shortage | None:
-        """Return the shortage because of which publishes are refused; None: publishes may go on.
+        """Return the resource alarm that blocks publishes, or None if there is none.
 
-        Publishes stop when the leader is short, or when fewer members than a quorum are without a shortage.
+        Publishes are blocked when the leader has an alarm, or when the members without one are fewer than a quorum.
         """
         if leader is not None and leader in self._short:
             return self._first_of(leader)

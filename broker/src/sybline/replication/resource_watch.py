@@ -1,7 +1,7 @@
-"""Measures the disk, memory and open files of this member, and tells the other members of a shortage (Z-5).
+"""Measures the disk, memory and open files of this member, and reports resource alarms to its peers (Z-5).
 
-The measurement runs outside the loop. The log says when a shortage begins and ends. `pressure.py` decides whether a
-shortage of disk or memory stops publishes. Too many open files only cause a warning.
+The measurement runs outside the loop. Raising and clearing an alarm is logged. `pressure.py` decides whether a disk or
+memory alarm blocks publishes. Too many open files only cause a warning.
 """
 
 import asyncio
@@ -21,17 +21,17 @@ from sybline.util.process import give_back_memory, open_files, open_files_max, r
 log = structlog.get_logger(__name__)
 
 OPEN_FILES: Final = "open_files"  # in the log and in metrics, beside the values of Resource
-# A measurement may take so many times RESOURCES_INTERVAL_S. Each wait is counted, because after a pause of this process
-# a long time has passed, but the thread had no time to answer.
+# A measurement may take this many times RESOURCES_INTERVAL_S. The waits are counted instead of timed, because after
+# this process was paused a long time has passed in which the thread could not run.
 WAITS_MAX: Final = 10
-# With so much more than after the last time, the heap gives its free memory back. That costs a few milliseconds.
+# After this much growth, the heap's free memory is released to the OS. That costs a few milliseconds.
 BURST_BYTES: Final = 128 * limits.MIB
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """The result of one measurement; None: the system did not report it."""
+    """The result of one measurement. A value is None if the system did not report it."""
 
     disk_free_bytes: int | None
     disk_total_bytes: int
@@ -42,12 +42,12 @@ class Measured:
 
 @dataclass(frozen=True, slots=True)
 class ResourceUse:
-    """The last measurements, and the resources that this member is short of."""
+    """The last measurements, and this member's active resource alarms."""
 
     disk_free_bytes: int = 0
     disk_low_mark_bytes: int = 0
     memory_used_bytes: int = 0
-    memory_high_mark_bytes: int = 0  # 0: no mark
+    memory_high_mark_bytes: int = 0  # 0 if the memory alarm is disabled
     short_of: frozenset[str] = frozenset()  # names of resources
 
 
@@ -85,7 +85,7 @@ class ResourceWatch:
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
     ) -> None:
-        """`is_full` says whether the log cannot reserve its next segment. `measured` gets the shortages each time."""
+        """`is_full` returns whether the log cannot reserve its next segment. `measured` gets the active alarms."""
         self._member = member
         self._directory = directory
         self._marks = marks
@@ -99,11 +99,11 @@ class ResourceWatch:
         self._disk_free_bytes = 0  # as measured last
         self._disk_low_mark_bytes = 0
         self._memory_used_bytes = 0
-        self._settled_bytes = 0  # the least memory since the heap gave some back; 0: not measured since then
+        self._settled_bytes = 0  # the lowest usage since the heap was trimmed; 0 if not measured since
         self._has_few_files_left = False
 
     def judge_by(self, marks: Marks) -> None:
-        """Judge by other marks from the next measurement on."""
+        """Use other watermarks from the next measurement on."""
         self._marks = marks
 
     @property
@@ -141,13 +141,13 @@ class ResourceWatch:
         self._note_changes(before, short)
         self._note_open_files(measured.open_files)
         self._measured(short)
-        # The heap still has the memory of settled messages, which would count as used.
+        # The heap still holds the memory of acked messages, which would count as used.
         if Resource.MEMORY in short or self._is_after_burst(used_before_bytes):
             await asyncio.get_running_loop().run_in_executor(None, give_back_memory)
             self._settled_bytes = 0
 
     def _is_after_burst(self, used_before_bytes: int) -> bool:
-        """Return whether this process took much more memory, and takes no more now."""
+        """Return whether memory usage has grown a lot, and has stopped growing."""
         used_bytes = self._memory_used_bytes
         self._settled_bytes = min(self._settled_bytes or used_bytes, used_bytes)
         return self._settled_bytes + BURST_BYTES < used_bytes <= used_before_bytes

@@ -1,6 +1,6 @@
-"""When a member works: at most once in each turn of the loop, and when something is due.
+"""Schedules a member's work: at most once per iteration of the event loop, and when a timer is due.
 
-Everything that became ready in one turn of the loop is handled by one run: this is what makes group commit.
+One run handles everything that became ready in one iteration, which is the basis of group commit.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.util.fail_stop import FailStopEdge
 
-EARLIER_S = 0.001  # a timer is set again only if it would ring this much too late
+EARLIER_S = 0.001  # a timer is rescheduled only if it would fire this much too late
 
 
 class Turns:
@@ -25,7 +25,7 @@ class Turns:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
         self._stopped = False
-        self.is_on = False  # a run is under way
+        self.is_on = False  # a run is in progress
 
     def wake(self) -> None:
         """Run once more in this turn of the loop, after the callbacks that are ready already."""
@@ -33,7 +33,7 @@ class Turns:
             self._soon = self._loop.call_soon(self._turn)
 
     def stop(self) -> None:
-        """Run no more."""
+        """Cancel all scheduled runs."""
         self._stopped = True
         for handle in (self._soon, self._timer):
             if handle is not None:
@@ -57,10 +57,10 @@ class Turns:
 
     def _set_timer(self, now_s: float, at_s: float) -> None:
         if at_s > self._timer_s - EARLIER_S:
-            return  # the timer rings early enough, and an additional run does no harm
+            return  # the timer fires early enough, and an extra run is harmless
         if self._timer is not None:
             self._timer.cancel()
         self._timer_s = at_s
-        # A shorter wait would be rounded to 0, and its timer would ring again and again until the time has come.
+        # A shorter delay would be rounded to 0, and the timer would spin until the time has come.
         wait_s = max(limits.TIMER_S_MIN, at_s - now_s) if at_s > now_s else 0.0
         self._timer = self._loop.call_later(wait_s, self._ring)

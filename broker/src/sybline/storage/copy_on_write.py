@@ -1,9 +1,9 @@
-"""Copy-on-write file systems: switches copying off where this is possible, and finds out where it is not.
+"""Disables copy-on-write where possible, and detects the file systems where it is not.
 
-A member allocates disk space ahead and writes into it later, so that it can go on voting and settling on a full disk. A
-copy-on-write file system writes every change to a new block instead. It then needs free space for the change, whatever
-was allocated before, and a full disk ends the member. btrfs can be told to overwrite files in place; ZFS and bcachefs
-cannot. XFS copies only blocks that two files share, and a member's files share none.
+A member preallocates disk space, so that it can still store votes and acks on a full disk. A copy-on-write file system
+writes every change to a new block instead. It needs free space for that, whatever was preallocated, so a full disk
+stops the member. btrfs can be told to overwrite files in place; ZFS and bcachefs cannot. XFS copies only blocks that
+two files share, and a member's files share none.
 """
 
 import contextlib
@@ -35,13 +35,13 @@ def overwrite_new_files(directory: Path) -> None:
     """
     if _type_of(directory) != _BTRFS:
         return
-    # If btrfs refuses, for example because it compresses the directory, `copying_file_system` finds this out.
+    # If btrfs rejects the flag, for example in a compressed directory, `copying_file_system` detects that.
     with _opened(directory) as descriptor, contextlib.suppress(OSError):
         fcntl.ioctl(descriptor, _SET_FLAGS, _FLAGS.pack(_flags(descriptor) | _NO_COPY))
 
 
 def copying_file_system(file: Path) -> str:
-    """Return the name of the file system if it copies this file on every write; "": it overwrites the file.
+    """Return the name of the file system if it copies this file on write, or "" if it overwrites in place.
 
     Raises:
         OSError: the file cannot be read.

@@ -9,7 +9,7 @@
     <dir>/group-0/gen-0000000001/   log segments, cold files and the checkpoint
 
 A directory is initialised only if it has no IDENTITY, no group and no files of another program. A directory that is
-damaged or incomplete refuses the start: nothing here replaces what is missing.
+damaged or incomplete prevents the start: nothing here replaces what is missing.
 """
 
 import contextlib
@@ -118,7 +118,7 @@ class DataDirectory:
         self._lock.close()
 
     def load_first_configuration(self) -> Configuration:
-        """Read the first configuration, which counts while neither the log nor a checkpoint has one.
+        """Read the initial configuration, which is effective until the log or a checkpoint has one.
 
         Raises:
             CorruptData: the file is damaged.
@@ -146,7 +146,7 @@ class DataDirectory:
         return Current(generation, last_segment)
 
     def save_current(self, current: Current) -> None:
-        """Store durably which generation is in use. From this moment on a received image counts."""
+        """Persist which generation is in use. This is the commit point of a snapshot installation."""
         _save_current(self.files, self.group / "CURRENT", current)
 
     def prepare_current(self, current: Current) -> None:
@@ -190,7 +190,7 @@ class DataDirectory:
                 raise CorruptData(self.group / name, 0, "the file is missing")
 
     def _refuse_foreign_files(self, unfinished: str) -> None:
-        """Refuse a directory with files of another program, such as those of the server that Sybline replaces."""
+        """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
         expected = {"LOCK", unfinished, "lost+found"}
         for name in self.files.names(self.root):
             if name not in expected and not name.startswith(".") and not name.endswith(".tmp"):
@@ -232,7 +232,7 @@ def is_initialised(root: Path) -> bool:
 
 
 def _identify(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
-    """Return the owner of the directory. A new directory gets the claimed member number, or a random one."""
+    """Return the owner of the directory. A new directory gets the configured member id, or a random one."""
     path = root / "IDENTITY"
     if files.exists(path):
         return load_identity(files, path, expected)
@@ -260,7 +260,7 @@ class Contents:
     vote: TermAndVote
     current: Current
     recovered: Recovered
-    first: Configuration  # counts while neither the log nor a checkpoint has a configuration
+    first: Configuration  # effective until the log or a checkpoint has a configuration
 
 
 def verify_contents(place: DataDirectory) -> Contents:

@@ -1,4 +1,4 @@
-"""Errors of stored data. After one of them a member stops, or refuses to start."""
+"""Storage errors. After one of them a member stops, or does not start."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ class CorruptData(Exception):
 
 
 def check_format_version(path: Path, offset: int, version: object, *, known: int) -> None:
-    """Refuse a file with a format version that this program does not know.
+    """Reject a file with a format version that this version does not know.
 
     Raises:
         CorruptData: it has another version.
@@ -39,4 +39,4 @@ class LogRangeError(Exception):
 
 
 class BadImage(Exception):
-    """A received image is damaged, or is not the announced one. It is given up, and nothing has changed."""
+    """A received snapshot is damaged, or is not the announced one. It is discarded, and nothing has changed."""

@@ -1,4 +1,4 @@
-"""The file operations that storage needs: as a protocol, and as the operating system has them.
+"""The file operations that storage needs: a protocol, and its implementation on the operating system.
 
 Every access to a data directory goes through `Files`, so that the simulator can put a disk with power losses, torn
 writes and failing syncs under the real journal. No operation is retried: the caller gets the `OSError`.
@@ -20,7 +20,7 @@ from sybline.storage.errors import CorruptData, DirectoryInUse, check_format_ver
 from sybline.util.operating_system import allocate, sync_data
 
 BUFFERS_PER_WRITE = 1024  # the most that Linux takes in one call (IOV_MAX)
-# A full disk is the only error after which a member may go on.
+# A full disk is the only error that a member survives.
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 DISK_ERRORS = NO_SPACE | {errno.EIO, errno.EROFS}
 
@@ -88,7 +88,7 @@ class Files(Protocol):
         """Return the free space for users other than root."""
 
     def copying_file_system(self, path: Path) -> str:
-        """Return the name of the file system if it cannot overwrite this file on a full disk; "": it can."""
+        """Return the name of the file system if it copies this file on write, or "" if it overwrites in place."""
 
     def lock(self, path: Path) -> Lock:
         """Create a file, if it is missing, and lock it.
@@ -98,7 +98,7 @@ class Files(Protocol):
         """
 
     def random32(self) -> int:
-        """Return 32 random bits, for seeds of checksums and numbers of images."""
+        """Return 32 random bits, for checksum seeds and snapshot ids."""
 
 
 class RealFile:
@@ -251,7 +251,7 @@ def remove_tree(files: Files, path: Path) -> None:
 
 
 def number_in(name: str, prefix: str, name_of: Callable[[int], str]) -> int | None:
-    """Return the number in a name that `name_of` has made with this prefix; None: it is another name."""
+    """Return the number in a name that `name_of` has made with this prefix, or None if the name does not match."""
     digits = name.removeprefix(prefix)
     return int(digits) if digits.isdecimal() and name_of(int(digits)) == name else None
 

@@ -1,9 +1,9 @@
-"""A generation: the log, the checkpoint and the cold files that belong together. Verifying one, without changing it.
+"""Verifies a generation without changing it. A generation is a log with its checkpoint and cold files.
 
-A start verifies the generation in use, and the receiver of an image the one that it has written. Only one fault is
-accepted: the newest segment may end with an unfinished write, if no later record promises that it was durable.
-Everything else that is damaged, missing or unknown is `CorruptData`. Files that the newest checkpoint does not need may
-exist or not, because after a power loss removed names may come back.
+Startup verifies the generation in use, and the receiver of a snapshot the one that it has written. Only one fault is
+accepted: the newest segment may end with a torn write, if no later record promises that it was durable. Everything else
+that is damaged, missing or unknown is `CorruptData`. Files that the newest checkpoint does not need may exist or not,
+because removed names may come back after a power loss.
 """
 
 import contextlib
@@ -61,8 +61,8 @@ class Recovered:
 
     index: LogIndex
     terms: TermRuns
-    tail_durable: int  # this part of the newest segment was certainly synced
-    committed: int  # the highest commit index in the log; 0: releases up to 0.2.0 stored none
+    tail_durable: int  # this part of the newest segment was definitely synced
+    committed: int  # the highest commit index in the log; 0 from releases up to 0.2.0, which stored none
     checkpoint: CheckpointFacts = NO_CHECKPOINT
     configurations: tuple[int, ...] = ()  # indexes of the CONFIGURATION entries in the log
     cold: tuple[ColdFile, ...] = ()
@@ -70,7 +70,7 @@ class Recovered:
 
 
 def is_kept_name(name: str) -> bool:
-    """Return whether an image may contain a file of this name: a part of a checkpoint or of the log."""
+    """Return whether a snapshot may contain a file of this name: a part of a checkpoint or of the log."""
     return (
         parse_segment_name(name) is not None
         or parse_cold_name(name) is not None
@@ -109,8 +109,8 @@ def recover_generation(
 ) -> Recovered:
     """Verify a generation and return where everything is.
 
-    `last_segment` is the newest segment that is known to exist. `complete`: the generation is a received copy. Then an
-    unfinished write is damage, and the last segment has no reserved space.
+    `last_segment` is the newest segment that is known to exist. `complete` is set for a received snapshot, in which a
+    torn write is corruption and the last segment has no reserved space.
 
     Raises:
         CorruptData: a file is damaged, missing or unknown.
@@ -367,9 +367,9 @@ def open_cold(files: Files, path: Path, owner: FileOwner, name: ColdName, rebuil
 
 
 def cut_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
-    """Remove entries that a later file has again.
+    """Drop the entries that a later file has replaced.
 
-    A file does not tell which of its entries were cut off the log later.
+    A file does not record which of its entries were truncated later.
     """
     following = first_of_log
     for file in reversed(cold):

@@ -45,12 +45,12 @@ class ExpectedOwner:
     """The member that wants to use a data directory, and the first configuration of a new one."""
 
     cluster_id: str
-    member: int | None  # None: accept the member of the directory, or draw a number for a new one
+    member: int | None  # if None, accept the directory's member, or pick an id for a new one
     first: Configuration = NO_MEMBERS  # has `member` among its voters; empty for a member that joins a cluster
 
 
 def draw_member(files: Files) -> int:
-    """Return a random member number. The chance that an earlier member had it is about 1 in 10**14 for each of them."""
+    """Return a random member id. The chance of a collision is about 1 in 10**14 for each earlier member."""
     drawn = files.random32() << 32 | files.random32()
     numbers = limits.DRAWN_MEMBER_ID_END - limits.DRAWN_MEMBER_ID_MIN
     return limits.DRAWN_MEMBER_ID_MIN + drawn % numbers
@@ -62,7 +62,7 @@ def save_identity(files: Files, path: Path, identity: Identity) -> None:
 
 
 def load_identity(files: Files, path: Path, expected: ExpectedOwner) -> Identity:
-    """Return the owner of the directory. If it has a drawn number, the number in the settings is ignored.
+    """Return the owner of the directory. If it has a random id, the id in the settings is ignored.
 
     Raises:
         CorruptData: the file is damaged, or names another cluster or member than expected.

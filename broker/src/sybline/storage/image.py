@@ -1,11 +1,11 @@
-"""An image: a checkpoint, the cold files, and the log up to the checkpoint, sent to a member that is too far behind.
+"""Snapshot transfer: a checkpoint, the cold files, and the log up to the checkpoint, for a lagging follower.
 
-The image is one stream of bytes: a header that names the files with their sizes, then the files. The last segment of
-the log ends behind the checkpoint's entry. The journal does not remove the files of an image that is being sent.
+A snapshot is one stream of bytes: a header that names the files with their sizes, then the files. The last log segment
+ends after the checkpoint's entry. The journal does not remove the files of a snapshot that is being sent.
 
-The receiver writes the files into a new generation, beside the one in use, and verifies all of them. Then `CURRENT`
-names the new generation. After a crash before that, the old generation is unchanged, and the next start removes the new
-one.
+The receiver writes the files into a new generation, beside the one in use, and verifies all of them. Then `CURRENT` is
+switched to the new generation. After a crash before that, the old generation is unchanged, and the next start removes
+the new one.
 """
 
 import contextlib
@@ -33,14 +33,14 @@ FORMAT_VERSION: Final = 1
 FILES_MAX: Final = 1 << 20
 NAME_BYTES: Final = 64
 _FIXED = struct.Struct("<8sH16sIQQI")  # magic, version, cluster, group, index, term, files
-_ROW = struct.Struct(f"<{NAME_BYTES}sQ")  # name, filled up with zeros, and bytes
+_ROW = struct.Struct(f"<{NAME_BYTES}sQ")  # zero-padded name, and size
 _CRC = struct.Struct("<I")
 FIXED_BYTES: Final = _FIXED.size
 
 
 @dataclass(frozen=True, slots=True)
 class ImageHeader:
-    """The index and term of an image, and the files in it."""
+    """The index and term of a snapshot, and the files in it."""
 
     index: int
     term: int
@@ -62,7 +62,7 @@ def header_bytes(fixed: bytes, owner: FileOwner) -> int:
     """Return the size of the whole header, which its first `FIXED_BYTES` bytes tell.
 
     Raises:
-        BadImage: the bytes are not an image, or it has another format version or belongs to another cluster.
+        BadImage: the bytes are not a snapshot, or it has another format version or belongs to another cluster.
     """
     magic, version, cluster, group, *_, files = _FIXED.unpack(fixed)
     if magic != MAGIC or version != FORMAT_VERSION:
@@ -94,7 +94,7 @@ def decode_header(data: bytes) -> ImageHeader:
 
 
 class Image:
-    """An image that is being sent. Its files are not removed until it is closed."""
+    """A snapshot that is being sent. Its files are not removed until it is closed."""
 
     def __init__(
         self,
@@ -125,7 +125,7 @@ class Image:
         """Return `size` bytes of the stream, or fewer at its end.
 
         Raises:
-            LogRangeError: the image was closed.
+            LogRangeError: the snapshot was closed.
         """
         if not self._is_open:
             raise LogRangeError("the image is closed")
@@ -158,7 +158,7 @@ class Image:
 
 @dataclass(frozen=True, slots=True)
 class Announced:
-    """The description of an image, which its sender sends first."""
+    """The description of a snapshot, which its sender sends first."""
 
     index: int
     term: int
@@ -183,7 +183,7 @@ class Adopt(Protocol):
 
 
 class Installation:
-    """An image that is being received."""
+    """A snapshot that is being received."""
 
     def __init__(
         self,
@@ -221,8 +221,8 @@ class Installation:
 
         Raises:
             LogRangeError: the offset is not `received`, or there are more bytes than announced.
-            BadImage: the stream is not the announced image.
-            OSError: the disk failed. The old generation is still in use, so the image may be abandoned.
+            BadImage: the stream is not the announced snapshot.
+            OSError: the disk failed. The old generation is still in use, so the snapshot may be abandoned.
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
             raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
@@ -284,7 +284,7 @@ class Installation:
         """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
 
         Raises:
-            BadImage: the image is incomplete or damaged; it may be abandoned.
+            BadImage: the snapshot is incomplete or damaged; it may be abandoned.
             OSError: the disk failed.
         """
         if self.received != self.total_bytes or self._left or self._pieces:
@@ -319,10 +319,10 @@ class Installation:
     def finish(self, restore: Callable[[SavedState], None]) -> None:
         """Switch to the new generation durably, and give its state to `restore`. Verify it first if that was not done.
 
-        If the log already has the last entry of the image, the log stays in use and only the state is restored.
+        If the log already has the last entry of the snapshot, the log stays in use and only the state is restored.
 
         Raises:
-            BadImage: the image is incomplete or damaged. It is abandoned, and nothing has changed.
+            BadImage: the snapshot is incomplete or damaged. It is abandoned, and nothing has changed.
             OSError: the member must stop.
         """
         try:

@@ -1,9 +1,10 @@
-"""The Raft log of one member on disk, with its term and vote, its checkpoints and its images.
+"""The Raft log of one member on disk, with its term and vote, its checkpoints and its snapshots.
 
 The event loop's thread owns a journal. Only the `run_` methods may run in another thread, one of each kind at a time. A
-write takes three steps, so that a slow disk never blocks the loop: `begin_sync` (loop) takes what was added, `run_sync`
-(thread) writes and syncs it, `end_sync` (loop) raises `durable`. After an OSError, or after CorruptData from a read,
-the member must stop, because nothing here is ever retried. The format is in docs/internals/storage.md.
+write takes three steps, so that a slow disk never blocks the loop: `begin_sync` (loop) takes what was appended,
+`run_sync` (thread) writes and syncs it, and `end_sync` (loop) advances `durable`. After an OSError, or after
+CorruptData from a read, the member must stop, because nothing here is ever retried. The format is in
+docs/internals/storage.md.
 """
 
 import contextlib
@@ -68,7 +69,7 @@ class Journal(SegmentedLog):
         self._generation = contents.current.generation
         self._newest_generation = self._generation  # the newest one that was begun; its name is never used again
         self._leftovers = Leftovers(directory.files)
-        self.first_configuration = contents.first  # counts while neither the log nor a checkpoint has a configuration
+        self.first_configuration = contents.first  # effective until the log or a checkpoint has a configuration
         # Indexes of the configurations in the log, as it was opened or installed.
         self.configuration_indexes = recovered.configurations
         self._options = options
@@ -79,7 +80,7 @@ class Journal(SegmentedLog):
         self._images: set[Image] = set()
         self.cold = self._cold_of(recovered)
         self._installation: Installation | None = None
-        # Around each sync on the event loop. A running member limits its time.
+        # Wraps each sync that runs on the event loop. A running member sets it to enforce a timeout.
         self.limit_sync: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
         super().__init__(
             directory.files,
@@ -108,11 +109,11 @@ class Journal(SegmentedLog):
     ) -> "Journal":
         """Open a member's data directory and verify all of it. An empty directory is initialised.
 
-        `member` is the expected member number. With None, any member may own the directory, and a new one draws a
-        number. `first` is the first configuration of a new directory.
+        `member` is the expected member id. With None, any member may own the directory, and a new one picks a random
+        id. `first` is the initial configuration of a new directory.
 
-        `check_state` gets the root of the state in the newest checkpoint before anything changes on disk. With an error
-        it refuses a state that this program cannot read.
+        `check_state` gets the root of the state in the newest checkpoint before anything changes on disk. It raises an
+        error if this version cannot read the state.
 
         Raises:
             CorruptData: the directory is damaged, incomplete, or belongs to another member. It never starts empty
@@ -125,7 +126,7 @@ class Journal(SegmentedLog):
         place = DataDirectory.open(files or RealFiles(), Path(directory), expected, options.segment_bytes)
         with contextlib.ExitStack() as undo:
             undo.callback(place.close)
-            # First: `verify_contents` must compare the log with a vote that is certainly durable.
+            # First: `verify_contents` must compare the log with a vote that is definitely durable.
             vote = VoteFile.open(place.files, place.vote_path, place.identity)
             undo.callback(vote.close)
             contents = verify_contents(place)
@@ -177,7 +178,7 @@ class Journal(SegmentedLog):
 
     @property
     def cluster_uid(self) -> int:
-        """Return the number of the cluster this member belongs to; 0: it knows of none that has formed."""
+        """Return the UID of this member's cluster, or 0 if it knows of none that has formed."""
         return self._vote.vote.cluster_uid
 
     def set_cluster_uid(self, uid: int) -> None:
@@ -194,7 +195,7 @@ class Journal(SegmentedLog):
         self._save_vote(TermAndVote(now.term, now.voted_for, uid))
 
     def begin_another_cluster(self, uid: int) -> None:
-        """Leave this member's cluster for a new one with this number, in a new term. Only forced recovery does this.
+        """Leave this member's cluster for a new one with this UID, in a new term. Only forced recovery does this.
 
         Raises:
             OSError: as `set_vote`.
@@ -211,7 +212,7 @@ class Journal(SegmentedLog):
         finally:
             self._failed = self._failed or not saved
 
-    # ------------------------------------------------------------------ facts
+    # ------------------------------------------------------------------ properties
 
     @property
     def identity(self) -> Identity:
@@ -225,12 +226,12 @@ class Journal(SegmentedLog):
 
     @property
     def checkpoint_configuration(self) -> bytes:
-        """Return the configuration in the newest checkpoint, as bytes; empty: there is no checkpoint."""
+        """Return the encoded configuration in the newest checkpoint, or b"" if there is no checkpoint."""
         return self.checkpoints.newest.configuration
 
     @property
     def checkpoint_index(self) -> int:
-        """Return the index of the newest checkpoint; 0: there is none."""
+        """Return the index of the newest checkpoint, or 0 if there is none."""
         return self.checkpoints.newest.index
 
     @property
@@ -254,7 +255,7 @@ class Journal(SegmentedLog):
         return self.log_bytes + self.cold.tier.total_bytes
 
     def stored(self, index: int) -> Entry | None:
-        """Return an entry from the log or the cold files, for its message bodies; None: no queue needs them.
+        """Return an entry from the log or the cold files, for its message bodies, or None if no queue needs them.
 
         The record is verified. In an older entry, bodies that no queue needs may be missing.
 
@@ -267,14 +268,14 @@ class Journal(SegmentedLog):
         return None if cold is None else self._reader.entry(cold, index)
 
     def span(self, index: int) -> Span | None:
-        """Return which part of a file `stored` would read for an entry; None: it would read nothing from disk."""
+        """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
         if self.first <= index <= self._last:
             return None if self._recent.get(index) else span_of(self._index.locate(index), index)
         cold = self.cold.tier.find(index)
         return None if cold is None else span_of(cold, index)
 
     def read_through(self, spans: Sequence[Span]) -> None:
-        """Read these parts of files into the page cache, so that the loop does not wait for them later. Any thread."""
+        """Read these parts of files into the page cache, so that the loop does not wait for them later. Any thread may call this."""
         read_through(self._files, spans)
 
     def free_bytes(self) -> int:
@@ -282,7 +283,7 @@ class Journal(SegmentedLog):
         return self._files.free_bytes(self._directory.root)
 
     def copying_file_system(self) -> str:
-        """Return the name of the file system if it copies on write, so that a full disk ends this member; else ""."""
+        """Return the name of the file system if it copies on write, so that a full disk stops this member; else ""."""
         return self._files.copying_file_system(self._directory.vote_path)
 
     # ------------------------------------------------------------------ checkpoints
@@ -318,7 +319,7 @@ class Journal(SegmentedLog):
         return self._checkpoint_job
 
     def run_checkpoint(self, job: CheckpointJob) -> None:
-        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread.
+        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread may call this.
 
         On a full disk nothing is changed, and `end_checkpoint` returns False.
 
@@ -342,7 +343,7 @@ class Journal(SegmentedLog):
         return True
 
     def load_checkpoint(self) -> SavedState | None:
-        """Return the state in the newest checkpoint; None: there is none.
+        """Return the state in the newest checkpoint, or None if there is none.
 
         Raises:
             CorruptData: the checkpoint was damaged after it was written.
@@ -372,7 +373,7 @@ class Journal(SegmentedLog):
         )
 
     def run_upkeep(self, store: ColdStore, run: Callable[[], None]) -> None:
-        """Run a piece of work on the cold files, unless another generation is in use now. Any thread, one at a time.
+        """Run a job on the cold files, unless the generation has changed. Any thread may call this, one at a time.
 
         Raises:
             OSError, CorruptData: the member must stop.
@@ -386,10 +387,10 @@ class Journal(SegmentedLog):
             self.checkpoints.cancel(self._checkpoint_job)
             self._checkpoint_job = self._plan = None
 
-    # ------------------------------------------------------------------ images
+    # ------------------------------------------------------------------ snapshots
 
     def open_image(self) -> Image:
-        """Open an image: the newest checkpoint and all files that belong to it. They stay until it is closed.
+        """Open a snapshot: the newest checkpoint and all files that belong to it. They stay until it is closed.
 
         Raises:
             LogRangeError: there is no checkpoint yet.
@@ -418,10 +419,10 @@ class Journal(SegmentedLog):
             image.close()
 
     def begin_install(self, index: int, term: int, total_bytes: int, image_id: int) -> Installation:
-        """Begin to receive an image. If another one is being received, it is given up.
+        """Begin to receive a snapshot. If another one is being received, it is abandoned.
 
         Raises:
-            LogRangeError: the image is not newer than the checkpoint.
+            LogRangeError: the snapshot is not newer than the checkpoint.
             OSError: the disk failed; nothing has changed.
         """
         self._check_usable()
@@ -440,13 +441,13 @@ class Journal(SegmentedLog):
         return self._installation
 
     def abandon_install(self) -> None:
-        """Give up the image that is being received, if there is one."""
+        """Abandon the snapshot that is being received, if there is one."""
         if self._installation is not None:
             self._installation.abandon()
 
     @property
     def is_removing_files(self) -> bool:
-        """Return whether files of replaced generations or of images that were given up are still being removed."""
+        """Return whether files of replaced generations or of snapshots that were abandoned are still being removed."""
         return not self._leftovers.is_empty
 
     def _install_ended(self, installation: Installation) -> None:
@@ -461,7 +462,7 @@ class Journal(SegmentedLog):
     def _adopt(self, installation: Installation, verified: Verified) -> bool:
         """Switch to a received generation and return True.
 
-        Return False if the log already has the image's last entry.
+        Return False if the log already has the snapshot's last entry.
         """
         self._check_usable()
         if self._has_entry(installation.index, installation.term):
@@ -497,7 +498,7 @@ class Journal(SegmentedLog):
         self._free_space_for_reserve()
 
     def _free_space_for_reserve(self) -> None:
-        """Remove replaced files until the next segment can be allocated, because a member without one ends."""
+        """Remove replaced files until the next segment can be allocated, because a member without one must stop."""
         while self.is_full and self.is_removing_files:
             self._leftovers.remove_some()
             self._leftovers.removed()

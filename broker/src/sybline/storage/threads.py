@@ -1,11 +1,11 @@
-"""The threads that use a member's files, so that a slow disk never blocks the event loop.
+"""The threads that access a member's files, so that a slow disk never blocks the event loop.
 
-One thread syncs the log; another one writes checkpoints, images and cold files. The Raft node decides what they write,
-and when. An error in a thread is raised again on the loop, inside the fail-stop edge. The journal is closed only while
-neither thread is writing. Message bodies are read by threads of their own, because a disk that hangs blocks them.
+One thread syncs the log; another writes checkpoints, snapshots and cold files. The Raft node decides what they write,
+and when. An error in a thread is re-raised on the loop, inside the fail-stop edge. The journal is closed only while
+neither thread is writing. Message bodies are read by separate threads, because a hanging disk blocks them.
 
-Only a vote, a term and the switch to a received image are synced on the loop, because nothing may happen before they
-are durable. Meanwhile one more thread looks at the clock.
+Only a vote, a term and the switch to a received snapshot are synced on the loop, because nothing may happen before they
+are durable. A watchdog thread limits how long that takes.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ from sybline.storage.journal import Journal
 from sybline.storage.log.segment_reader import Span, cost_bytes
 from sybline.util.fail_stop import FailStopEdge
 
-QUICK_S: Final = 0.001  # the loop waits so long for a quick disk
+QUICK_S: Final = 0.001  # how long the loop blocks for a fast disk
 
 
 class _Work:
-    """One piece of work of a thread. The loop ends it, either where it waits for that or in a callback."""
+    """One job of a thread. The loop completes it, either where it waits for it or in a callback."""
 
     __slots__ = ("done", "error", "has_run", "is_awaited", "is_over", "run", "seconds")
 
@@ -35,10 +35,10 @@ class _Work:
         self.run = run
         self.done = done
         self.is_awaited = is_awaited  # the loop waits, so it needs no callback
-        self.has_run = threading.Lock()  # locked until then
+        self.has_run = threading.Lock()  # held until the job has run
         self.has_run.acquire()
-        self.is_over = False  # the loop has ended it
-        self.seconds = 0.0  # that it took
+        self.is_over = False  # whether the loop has completed it
+        self.seconds = 0.0  # how long it took
         self.error: BaseException | None = None  # `Worker._end` raises it again
 
     def __enter__(self) -> None:
@@ -50,10 +50,10 @@ class _Work:
 
 
 class Worker:
-    """One thread that does its work in the order in which it was started."""
+    """One thread that runs its jobs in order."""
 
     def __init__(self, name: str, *, edge: FailStopEdge, clock: Clock, then: Callable[[], None]) -> None:
-        """Must be called on the event loop. `then` runs on the loop after each piece of work."""
+        """This must be called on the event loop. `then` runs on the loop after each job."""
         self._loop = asyncio.get_running_loop()
         self._edge = edge
         self._clock = clock
@@ -61,7 +61,7 @@ class Worker:
         self._under_way = 0
         self._idle = asyncio.Event()
         self._idle.set()
-        self.seconds_taken = 0.0  # that the latest piece of work took
+        self.seconds_taken = 0.0  # duration of the latest job
         self._started: SimpleQueue[_Work | None] = SimpleQueue()
         threading.Thread(target=self._serve, name=name, daemon=True).start()
 
@@ -70,7 +70,7 @@ class Worker:
         return self._under_way > 0
 
     def start(self, run: Callable[[], object], done: Callable[[], None], *, is_awaited: bool = False) -> None:
-        """Call `run` in the thread, then `done` on the loop. If `run` fails, the member ends.
+        """Call `run` in the thread, then `done` on the loop. If `run` fails, the member stops.
 
         If the work is awaited, and the last one was quick, the loop waits QUICK_S for its end, because that costs less
         than another turn of the loop. `done` is then called before this returns.
@@ -102,7 +102,7 @@ class Worker:
             work.has_run.release()
             if not work.is_awaited:
                 self._report(work)
-            del work  # otherwise this thread would keep what it wrote until the next work comes
+            del work  # otherwise the thread would keep the written data alive until the next job
 
     def _report(self, work: _Work) -> None:
         try:
@@ -128,7 +128,7 @@ class Worker:
 
 
 class LoopWatch:
-    """Ends the member if its event loop waits too long for the disk. Otherwise it would hang and say nothing."""
+    """A watchdog that stops the member if its event loop blocks on the disk, where it would hang silently."""
 
     def __init__(self, edge: FailStopEdge) -> None:
         self._edge = edge
@@ -149,7 +149,7 @@ class LoopWatch:
         self._pool.shutdown(wait=False)
 
     def _wait(self, is_done: threading.Event) -> None:
-        for _ in range(LOOP_WAITS_S):  # second by second, because a process that was paused needs the rest of the time
+        for _ in range(LOOP_WAITS_S):  # count seconds, so that a process that was paused gets the rest of the time
             if is_done.wait(1.0):
                 return
         with self._edge:
@@ -157,7 +157,7 @@ class LoopWatch:
 
 
 STOP_S: Final = 10.0  # for the last reads and writes when this member stops
-LOOP_WAITS_S: Final = 45  # Kubernetes kills a member that does not answer after 60 s, and then no line says why
+LOOP_WAITS_S: Final = 45  # Kubernetes kills an unresponsive member after 60 s, and then no log line says why
 
 
 class StorageThreads:
@@ -172,7 +172,7 @@ class StorageThreads:
         synced: Callable[[], None],
         written: Callable[[], None],
     ) -> None:
-        """`synced` and `written` run on the loop, each after a piece of work of its thread."""
+        """`synced` and `written` run on the loop, each after a job of its thread."""
         self._journal = journal
         self._edge = edge
         self.syncs = Worker("log-sync", edge=edge, clock=clock, then=synced)
@@ -182,7 +182,7 @@ class StorageThreads:
         journal.limit_sync = self._loop_watch.limit
 
     def is_full(self) -> bool:
-        """Return whether the next segment cannot be allocated. Each call starts another try."""
+        """Return whether the next segment cannot be allocated. Each call retries the allocation."""
         is_full = self._journal.is_full
         if is_full and not self.files.is_busy:
             self.files.start(self._journal.retry_reserve, lambda: None)

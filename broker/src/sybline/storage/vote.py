@@ -1,8 +1,7 @@
-"""Term, vote and cluster on disk, in two slots with a checksum and a rising number.
+"""Term, vote and cluster UID on disk, in two slots with a checksum and a sequence number.
 
 The slots are written one after the other, so one of them is complete and durable at any moment. When `save` has
-returned, both say the same, so one damaged slot loses nothing. The file never grows, so a member can vote on a full
-disk.
+returned, both are equal, so one damaged slot loses nothing. The file never grows, so a member can vote on a full disk.
 """
 
 import contextlib
@@ -29,7 +28,7 @@ class TermAndVote:
 
     term: int
     voted_for: int | None
-    cluster_uid: int = 0  # 0: as far as the member knows, its cluster has not formed yet
+    cluster_uid: int = 0  # 0 if, as far as the member knows, its cluster has not formed yet
 
 
 class VoteFile:
@@ -50,7 +49,7 @@ class VoteFile:
 
     @classmethod
     def open(cls, files: Files, path: Path, identity: Identity) -> "VoteFile":
-        """Read the newest sound slot and write it to both slots again.
+        """Read the newest valid slot and write it to both slots again.
 
         Raises:
             CorruptData: both slots are damaged, or the file belongs to another member.
@@ -128,7 +127,7 @@ def _encode(identity: Identity, number: int, vote: TermAndVote) -> bytes:
 
 
 def _load_slot(file: File, path: Path, identity: Identity, slot: int) -> tuple[int, TermAndVote] | None:
-    """Return the number and the content of a slot; None: the slot is damaged."""
+    """Return the number and the content of a slot, or None if the slot is damaged."""
     offset = slot * SLOT_BYTES
     data = file.read_at(offset, _SLOT.size + _CRC.size)
     if len(data) < _SLOT.size + _CRC.size:

@@ -1,7 +1,7 @@
-"""Requests of administrators, on any member: the leader's view of the members, a change of members, another leader.
+"""Administrative requests, on any member: the leader's view, membership changes, and leadership transfers.
 
-A member that does not lead passes the question on to the leader as a frame. It gets one answer, or none when the
-connection ends first. It repeats a change only while the change was certainly not made.
+A follower forwards the request to the leader. It gets one response, or none if the connection closes first. It retries
+a change only if the change was definitely not made.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class ChangeCall(Struct, frozen=True, tag="change"):
-    """Change the members."""
+    """Requests a membership change."""
 
     change: MemberChange
     expected_version: int
@@ -35,11 +35,11 @@ class ChangeCall(Struct, frozen=True, tag="change"):
 
 
 class ViewCall(Struct, frozen=True, tag="view"):
-    """Return your view of the members, after a quorum has confirmed that you lead."""
+    """Requests the leader's view of the members, after a quorum has confirmed its leadership."""
 
 
 class TransferCall(Struct, frozen=True, tag="transfer"):
-    """Let another member lead: `target`, or the one that has most of the log."""
+    """Requests a leadership transfer to `target`, or to the most up-to-date voter."""
 
     target: int | None
 
@@ -51,18 +51,18 @@ class ChangeMade(Struct, frozen=True, tag="made"):
 
 
 class ChangeNotMade(Struct, frozen=True, tag="refused"):
-    """The change was certainly not appended."""
+    """The change was definitely not appended."""
 
     reason: ChangeReason
     text: str
 
 
 class ChangeUnknown(Struct, frozen=True, tag="unknown"):
-    """The change was appended, but then this member stopped leading."""
+    """The change was appended, but then this member lost its leadership."""
 
 
 class NotLeading(Struct, frozen=True, tag="not leading"):
-    """This member does not lead, and has done nothing."""
+    """This member is not the leader, and has done nothing."""
 
 
 class LeaderView(Struct, frozen=True, tag="view"):
@@ -72,7 +72,7 @@ class LeaderView(Struct, frozen=True, tag="view"):
 
 
 class TransferBegun(Struct, frozen=True, tag="transfer"):
-    """Whether the leader has begun to let another member lead."""
+    """Whether the leader has started the leadership transfer."""
 
     begun: bool
 
@@ -87,21 +87,21 @@ _answers: "msgspec.msgpack.Decoder[AnyAnswer]" = msgspec.msgpack.Decoder(AnyAnsw
 
 
 class CallLost(Exception):
-    """There will be no answer. The leader may have received the question."""
+    """No response will arrive. The leader may have received the request."""
 
 
 class LeaderCalls:
-    """The questions between this member and its peers."""
+    """Tracks the administrative requests between this member and its peers."""
 
     def __init__(self, *, wire: Wire, first_request: int) -> None:
-        """`first_request` is random, so that an answer to an earlier process of this member matches no question."""
+        """`first_request` is random, so that a response to an earlier process of this member matches no request."""
         self._wire = wire
         self._next_request = first_request
         self._waiting: dict[int, tuple[int, asyncio.Future[AnyAnswer]]] = {}
-        self._in_hand: Counter[int] = Counter()  # unanswered questions of each peer
+        self._in_hand: Counter[int] = Counter()  # open requests of each peer
 
     def ask(self, peer: int, call: AnyCall) -> "asyncio.Future[AnyAnswer] | None":
-        """Ask a peer. The future ends with the answer or with CallLost. None: there is no connection."""
+        """Send a request, or return None if not connected. The future resolves to the response or to `CallLost`."""
         request = self._next_request
         self._next_request += 1
         answer: asyncio.Future[AnyAnswer] = asyncio.get_running_loop().create_future()
@@ -113,10 +113,10 @@ class LeaderCalls:
         return answer
 
     def asked(self, peer: int, message: LeaderCall) -> "tuple[AnyCall, Respond] | None":
-        """Return a peer's question and the function that sends the answer; None: the peer has too many open questions.
+        """Return a peer's request and the function that responds, or None if the peer has too many open requests.
 
         Raises:
-            BadFrame: the message is not a question.
+            BadFrame: the message is not a request.
         """
         call = _decode(_calls, message.body)
         answer = partial(self._answer, peer, message.request)
@@ -127,10 +127,10 @@ class LeaderCalls:
         return call, answer
 
     def answered(self, peer: int, message: LeaderAnswer) -> None:
-        """Pass an answer to the caller that waits for it.
+        """Pass a response to the caller that waits for it.
 
         Raises:
-            BadFrame: the message is not an answer.
+            BadFrame: the message is not a response.
         """
         answer = _decode(_answers, message.body)
         asked, future = self._waiting.get(message.request, (None, None))
@@ -138,13 +138,13 @@ class LeaderCalls:
             future.set_result(answer)
 
     def disconnected(self, peer: int) -> None:
-        """End the questions that were asked over a lost connection."""
+        """Fail the requests that were sent over a lost connection."""
         for asked, answer in list(self._waiting.values()):
             if asked == peer and not answer.done():
                 answer.set_exception(CallLost(f"the connection to member {peer} ended"))
 
     def stop(self) -> None:
-        """End all questions, because this member stops."""
+        """Fail all requests, because this member is stopping."""
         for _, answer in list(self._waiting.values()):
             if not answer.done():
                 answer.set_exception(CallLost("this member stops"))
@@ -161,11 +161,11 @@ def _decode(decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
         raise BadFrame(f"about the membership: {error}") from error
 
 
-RETRY_S = 0.05  # after an answer of a member that does not lead
+RETRY_S = 0.05  # retry delay after a response from a member that is not the leader
 
 
 class Administration:
-    """Answers administrators on this member, and answers other members while this one leads."""
+    """Serves the administrative requests of this member and, on the leader, those forwarded by peers."""
 
     def __init__(
         self,
@@ -181,7 +181,7 @@ class Administration:
     ) -> None:
         """`membership` returns this member's own view of the members.
 
-        `patience_s` is the time after which an unsuccessful transfer is begun again.
+        `patience_s` is the time after which an unsuccessful leadership transfer is retried.
         """
         self._node = node
         self._route = route
@@ -194,7 +194,7 @@ class Administration:
 
     # --- the leader's side ---
     def serve(self, call: AnyCall, answer: Respond) -> None:
-        """Answer a question as the leader. Must be called inside the fail-stop edge."""
+        """Serve a request as the leader. This must be called inside the fail-stop edge."""
         match call:
             case ChangeCall():
                 self._change(call, answer)
@@ -220,14 +220,14 @@ class Administration:
         except NoLeader:
             answer(NotLeading())
 
-    # --- questions ---
+    # --- requests ---
     async def change(
         self, change: MemberChange, *, expected_version: int, force: bool, deadline_s: float
     ) -> Configuration:
         """Make a change; see `ReplicatedLog.change_members`."""
         ends_s = self._now_s() + deadline_s
         if isinstance(change, Remove) and await self._leader(ends_s) == change.id:
-            # If no other member takes over, the old leader refuses the change and says why.
+            # If no other member takes over, the old leader rejects the change and says why.
             await self.transfer(target=None, deadline_s=max(0.0, ends_s - self._now_s()) / 2)
         answer = await self._ask(ChangeCall(change, expected_version, force), ends_s)
         match answer:
@@ -243,11 +243,11 @@ class Administration:
         answer = await self._ask(ViewCall(), asked_s + deadline_s)
         assert isinstance(answer, LeaderView)
         view = answer.membership
-        age_s = view.view_age_s + self._now_s() - asked_s  # an upper limit, because the answer took time
+        age_s = view.view_age_s + self._now_s() - asked_s  # an upper bound, because the response took time
         return msgspec.structs.replace(view, view_age_s=age_s)
 
     async def transfer(self, *, target: int | None, deadline_s: float) -> bool:
-        """Let another member lead; see `ReplicatedLog.transfer_leadership`."""
+        """Transfer leadership; see `ReplicatedLog.transfer_leadership`."""
         member, ends_s = self._node.member, self._now_s() + deadline_s
         leaves = member if self._node.role == "leader" else self._route.leader
         while not self._route.is_stopping:
@@ -266,13 +266,13 @@ class Administration:
         return False
 
     async def _begin_transfer(self, leader: int, target: int | None, ends_s: float) -> bool:
-        """Ask the leader for a transfer; False: no other member can lead."""
+        """Ask the leader to start a transfer. Return False if no other member can become the leader."""
         answer = await self._ask_once(leader, TransferCall(target), ends_s)
         return not (isinstance(answer, TransferBegun) and not answer.begun)
 
-    # --- the way to the leader ---
+    # --- the route to the leader ---
     async def _ask(self, call: AnyCall, ends_s: float) -> AnyAnswer:
-        """Return the leader's answer. Ask again when another member leads, until the deadline.
+        """Return the leader's response, retrying across leader changes until the deadline.
 
         Raises:
             NoLeader, NotProposed: nothing was done.
@@ -304,13 +304,13 @@ class Administration:
         raise NotProposed("this member stops")
 
     async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyAnswer | None:
-        """Return the answer of the supposed leader; None: none came, but it may have received the question."""
+        """Return the presumed leader's response, or None if none arrived; it may still have received the request."""
         if leader == self._node.member:
             answer = self._ask_here(call)
         else:
             sent = self._calls.ask(leader, call)
             if sent is None:
-                return NotLeading()  # without a connection it got no question
+                return NotLeading()  # without a connection, the request was not sent
             answer = sent
         try:
             async with asyncio.timeout(max(0.0, ends_s - self._now_s())):

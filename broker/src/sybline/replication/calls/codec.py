@@ -88,7 +88,7 @@ def _is_command(data: memoryview) -> bool:
 
 
 def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-    """Return the payload of a publish without unneeded bodies and headers; None: nothing of it is needed.
+    """Return the payload of a publish without unneeded bodies and headers, or None if nothing is needed.
 
     `live` has the number of the first message and the count of each needed run, in order. The messages keep their
     numbers, because unneeded ones become runs of empty bodies. Fields that only `apply` needs are left out, because

@@ -1,8 +1,8 @@
-"""The way of commands and reads to the leader, and into its log.
+"""Routes commands and reads to the leader, and into its log.
 
-`LeaderRoute` takes the commands and reads of this member's callers to the leader, which may be this member. `Intake` is
-the leader's end of that way: it stamps a command with log time and hands it to the node. It answers a peer only when a
-command was definitely not appended. The peer sees every other outcome in its own log (ADR-0003).
+`LeaderRoute` sends the commands and reads of this member's callers to the leader, which may be this member. `Intake` is
+the receiving end: it stamps a command with log time and passes it to the node. It responds to a peer only if a command
+was definitely not appended. The peer sees every other outcome in its own log (ADR-0003).
 """
 
 import asyncio
@@ -39,7 +39,7 @@ def send_message(wire: Wire, peer: int, message: Message) -> bool:
 
 
 def overload_of(leader: int, obstacle: int) -> Overloaded | None:
-    """Return the error for the caller of a refused command; None: the leader may take the command soon."""
+    """Return the error for the caller of a rejected command, or None if the leader may accept a retry soon."""
     if obstacle == Obstacle.DISK_FULL:
         return DiskFull(leader)
     if obstacle == Obstacle.UNKNOWN_COMMAND:
@@ -48,7 +48,7 @@ def overload_of(leader: int, obstacle: int) -> Overloaded | None:
 
 
 class Intake:
-    """The entrance to the leader's log. While another member leads, the node refuses every command from here."""
+    """Admits commands to the leader's log. On a follower, the node rejects all of them."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Intake:
         counters: Counters,
         taken: Callable[[AnyCommand], None] = lambda _command: None,
     ) -> None:
-        """`taken` is called with each command of another member that was handed to the node."""
+        """`taken` is called with each forwarded command that was passed to the node."""
         self._taken = taken
         self._node = node
         self._log_time = log_time
@@ -77,7 +77,7 @@ class Intake:
         """Append a command of another member.
 
         A command that this version does not know would stop every member if it got into the log. During an upgrade it
-        is refused until a member leads that knows it.
+        is rejected until a member leads that knows it.
 
         Raises:
             UnknownFormat: the payload is not a command of any version.
@@ -119,7 +119,7 @@ class Intake:
         )
 
     def _enter(self, number: tuple[int, int], peer: int, size_bytes: int) -> None:
-        self._leave(number)  # a command that is repeated after a broken connection counts once
+        self._leave(number)  # a command that is retried after a broken connection counts once
         self._in_flight[number] = (peer, size_bytes)
         self._count[peer] = self._count.get(peer, 0) + 1
         self._bytes += size_bytes
@@ -154,9 +154,9 @@ class LeaderRoute:
         gathering: Gathering,
         before_leaving: Callable[[], None] = lambda: None,
     ) -> None:
-        """`answer_note` is called at the leader, for notes that travel with a read.
+        """`answer_note` is called on the leader, for the notes that are sent with a read.
 
-        `gathering` decides when commands leave for another member. `before_leaving` is called then, and may add some.
+        `gathering` decides when commands are forwarded. `before_leaving` is called then, and may add commands.
         """
         self._node = node
         self._wire = wire
@@ -165,19 +165,19 @@ class LeaderRoute:
         self._answer_note = answer_note
         self._gathering = gathering
         self._before_leaving = before_leaving
-        self._leaving: list[bytes] = []  # commands for another member that leads
+        self._leaving: list[bytes] = []  # commands waiting to be forwarded to the leader
         self._leaving_bytes = 0
-        self.leader: int | None = None  # the member that takes proposals; this one only once it is ready
+        self.leader: int | None = None  # the member that accepts proposals; this one only once it is ready
         self.is_stopping = False
         self._leader_moved = asyncio.Event()  # set at the next change of leader, and replaced by a new one
 
     def follow(self, leader: int | None) -> None:
-        """Send commands and reads to this member from now on; None: no member leads."""
+        """Route commands and reads to `leader` from now on. It is None if there is no leader."""
         self.leader = leader
         self._wake_waiting()
 
     def stop(self) -> None:
-        """End the waiting of `leader_moves`, because this member stops."""
+        """Wake all callers of `leader_moves`, because this member is stopping."""
         self.is_stopping = True
         self._wake_waiting()
 
@@ -193,17 +193,17 @@ class LeaderRoute:
 
     @property
     def is_open(self) -> bool:
-        """Return whether commands and reads can leave for the leader now."""
+        """Return whether commands and reads can be sent to the leader now."""
         leader = self.leader
         return leader == self._node.member or (leader is not None and self._wire.is_connected(leader))
 
     def propose(self, payload: bytes, refused: Callable[[Overloaded | None], None]) -> bool:
-        """Hand a command to the leader; False: there is no connection, or too much waits to be sent on it.
+        """Submit a command to the leader. Return False if there is no connection, or its send buffer is full.
 
-        A command for another member leaves with the next `send_commands`.
+        A command for another member is sent with the next `send_commands`.
 
-        `refused` is called if this member leads and definitely does not append the command. A refusal of another leader
-        arrives as a `ProposeRefused`.
+        `refused` is called if this member is the leader and definitely does not append the command. A rejection by
+        another leader arrives as a `ProposeRefused`.
         """
         leader = self.leader
         if leader == self._node.member:
@@ -219,7 +219,7 @@ class LeaderRoute:
 
     @property
     def is_gathering(self) -> bool:
-        """Return whether a turn is planned in which the commands for another member leave."""
+        """Return whether a turn is scheduled to forward the lingering commands."""
         return self._gathering.is_on
 
     @property
@@ -228,10 +228,10 @@ class LeaderRoute:
         return self._gathering.due_s
 
     def send_commands(self, now_s: float, *, callers: int) -> None:
-        """Send all commands for another member that leads, unless they gather. `callers`: how many wait for a reply."""
+        """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
         if self._gathering.goes_on(now_s, under_way=0):
             return
-        came = self._gathering.waiting  # without those that are added now, which never come by themselves
+        came = self._gathering.waiting  # excludes piggybacked commands, which never arrive on their own
         self._before_leaving()
         leaving = self._leaving
         self.forget_commands()
@@ -241,7 +241,7 @@ class LeaderRoute:
             self._gathering.left(came, now_s, under_way=callers - came)
 
     def forget_commands(self) -> None:
-        """Drop the commands that gather, because the leader or the connection changed. All are handed over again."""
+        """Drop the lingering commands, because the leader or the connection changed. All are submitted again."""
         self._leaving, self._leaving_bytes = [], 0
         self._gathering.end()
 
@@ -250,15 +250,15 @@ class LeaderRoute:
         refused(overload_of(self._node.member, obstacle))
 
     def _is_jammed(self, leader: int, size_bytes: int) -> bool:
-        """Return whether the leader must read first, because the transport closes a connection with too much unsent."""
+        """Return whether the send buffer is full. The transport closes a connection with too many unsent bytes."""
         unsent_bytes = self._wire.unsent_bytes(leader) + self._leaving_bytes
         return unsent_bytes > 0 and unsent_bytes + size_bytes > limits.FORWARD_BUFFER_BYTES_MAX
 
     def ask(self, request: int, note: bytes, answered: Callable[[int, int | None, bytes], None]) -> bool:
-        """Ask the leader for a read index; False: there is no connection to it.
+        """Ask the leader for a read index. Return False if there is no connection to it.
 
-        `answered(request, index, answer to the note)` is called if this member leads. The answer of another leader
-        arrives as a `ReadIndexReply`.
+        If this member is the leader, `answered(request, index, response to the note)` is called. The response of
+        another leader arrives as a `ReadIndexReply`.
         """
         leader = self.leader
         if leader == self._node.member:
@@ -267,5 +267,5 @@ class LeaderRoute:
         return leader is not None and send_message(self._wire, leader, ReadIndexRequest(request, note))
 
     def answer_note(self, note: bytes, index: int | None) -> bytes:
-        """Return the answer to a note; empty if the leader is not confirmed, because only a leader knows the answer."""
+        """Return the response to a note. It is empty unless this member is the confirmed leader."""
         return self._answer_note(note) if note and index is not None else b""

@@ -1,7 +1,7 @@
-"""How this member, while it leads, lets another one lead.
+"""Transfers leadership from this member to another.
 
-It does that when an administrator asks for it (`Administration`), when it stops, and when its disk is too slow or too
-full for the log.
+This happens on an administrator's request (`Administration`), on shutdown, and when the leader's disk is too slow or
+too full for the log.
 """
 
 import math
@@ -19,15 +19,15 @@ log = structlog.get_logger(__name__)
 
 
 class LeaderTransfer:
-    """Chooses the member that leads next, and begins the transfer."""
+    """Chooses the next leader, and starts the transfer."""
 
     def __init__(self, *, node: RaftNode, wire: Wire, pressure: Pressure, wake: Callable[[], None]) -> None:
-        """`pressure` knows which members are short of disk. `wake` asks for a turn."""
+        """`pressure` knows which members have a resource alarm. `wake` schedules a turn."""
         self._node = node
         self._wire = wire
         self._pressure = pressure
         self._wake = wake
-        self._leaves_again_s = -math.inf  # from then on this leader may hand over again because of its disk
+        self._leaves_again_s = -math.inf  # earliest time of the next transfer because of the disk
 
     def followers(self) -> tuple[PeerStatus, ...]:
         """Return this leader's view of its followers; empty on a follower."""
@@ -46,7 +46,7 @@ class LeaderTransfer:
         )
 
     def begin(self, target: int | None) -> bool:
-        """Begin to let `target` lead, or the voter that has most of the log, or go on with it; False: none can."""
+        """Start or continue a transfer to `target`, or to the most up-to-date voter. Return False if there is none."""
         if self._node.is_transferring:
             return True
         if target is None:
@@ -58,7 +58,7 @@ class LeaderTransfer:
         return self._node.transfer_leadership(target)
 
     def leave_to_a_better_disk(self) -> None:
-        """Hand over to a voter that lacks little of the log. Prefer one without a shortage."""
+        """Transfer leadership to a voter with little lag, preferably one without a resource alarm."""
         now_s = self._node.now_s()
         fit = [peer for peer in self._connected_voters() if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
         if fit and now_s >= self._leaves_again_s:

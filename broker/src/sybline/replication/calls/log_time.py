@@ -24,7 +24,7 @@ class LogTime:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._base_ms = 0  # 0: there was no stamp yet
+        self._base_ms = 0  # 0 before the first stamp
         self._since_s = 0.0
 
     def follow(self, stamped_ms: Milliseconds) -> None:
@@ -35,7 +35,7 @@ class LogTime:
         self._start(stamped_ms)
 
     def now_ms(self) -> Milliseconds:
-        """Return the estimate; 0: there was no stamp yet."""
+        """Return the estimate, or 0 before the first stamp."""
         return self._elapsed_ms() if self._base_ms else 0
 
     def stamp_ms(self) -> Milliseconds:

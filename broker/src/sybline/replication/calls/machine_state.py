@@ -26,7 +26,7 @@ Replied = Callable[[int, int, AnyReply], None]  # (origin, sequence, reply)
 
 @contextmanager
 def _known_format() -> Iterator[None]:
-    """End the member if this program cannot read a checkpoint."""
+    """Stop the member if this version cannot read a checkpoint."""
     try:
         yield
     except UnknownCheckpoint as error:
@@ -34,7 +34,7 @@ def _known_format() -> Iterator[None]:
 
 
 def check_stored_state(root: bytes) -> None:
-    """Check by the root of a stored state whether this program can read it.
+    """Check by the root of a stored state whether this version can read it.
 
     Raises:
         FailStop: a later version of Sybline has written it.
@@ -53,12 +53,12 @@ class MachineState(ReplicatedState):
         self._counters = counters
         self._machine = factory()
         self._saved_version = self._machine.version  # as of the last checkpoint
-        # Index of the entry that is being applied, for the last message of a member that ends.
+        # The index of the entry that is being applied, for the log line of a fatal error.
         self.applying_index: int | None = None
 
     @property
     def machine(self) -> StateMachine:
-        """The current state. A checkpoint of the leader replaces the object, so do not keep it."""
+        """The current state. Installing a snapshot replaces the object, so do not keep it."""
         return self._machine
 
     def apply(self, index: int, term: int, payload: bytes) -> None:
@@ -89,7 +89,7 @@ class MachineState(ReplicatedState):
     def wants_checkpoint(self) -> bool:
         """Return whether the state's version is newer than that of the last checkpoint.
 
-        With the new version in a checkpoint, an older program refuses the data directory when it starts.
+        With the new version in a checkpoint, an older program rejects the data directory when it starts.
         """
         return self._machine.version > self._saved_version
 

@@ -1,7 +1,7 @@
-"""Passes each message of a peer to the part that handles it. Raft's own messages go to the node.
+"""Dispatches each message from a peer to the part that handles it. Raft's own messages go to the node.
 
-This module also confirms the reads of other members while this one leads, and sends this member's commands and reads
-again when the leader or the connection to it has changed.
+On the leader, this module also confirms the reads of other members. It resstops this member's commands and reads when
+the leader or the connection to it has changed.
 """
 
 from collections import Counter
@@ -54,7 +54,7 @@ class PeerCalls:
         edge: FailStopEdge,
         wake: Callable[[], None],
     ) -> None:
-        """`wake` asks for a turn, which must call `begin_turn` before the node's tick."""
+        """`wake` schedules a turn, which must call `begin_turn` before the node's tick."""
         self._node = node
         self._wire = wire
         self._intake = intake
@@ -69,14 +69,14 @@ class PeerCalls:
         self._route_moved = False  # the leader changed, or the connection to it
         self._confirming: Counter[int] = Counter()  # reads of each peer that wait for a confirmed index
 
-    # --- the way to the leader ---
+    # --- the route to the leader ---
     def leader_changed(self, leader: int | None) -> None:
-        """Another member takes proposals from now on, or none. The next turn acts on it."""
+        """Record a new leader, or None if there is none. The next turn acts on it."""
         self._route.follow(leader)
         self._move_route()
 
     def begin_turn(self, now_s: float) -> None:
-        """Hand over all due calls, so that they take part in this turn's tick."""
+        """Submit all due commands and reads, so that they are part of this turn's tick."""
         if self._route_moved:
             self._route_moved = False
             self._route.forget_commands()
@@ -93,7 +93,7 @@ class PeerCalls:
         self._route_moved = True
         self._wake()
 
-    # --- news of the transport (transport.Receiver) ---
+    # --- transport events (transport.Receiver) ---
     def connected(self, peer: int) -> None:
         """A connection to a peer is ready."""
         with self._edge:
@@ -101,7 +101,7 @@ class PeerCalls:
             self._peer_moved(peer)
 
     def disconnected(self, peer: int) -> None:
-        """The connection to a peer is lost. Messages that were sent on it get no answer."""
+        """The connection to a peer is lost. Messages that were sent on it get no response."""
         with self._edge:
             self._node.peer_disconnected(peer)
             self._leader_calls.disconnected(peer)
@@ -113,7 +113,7 @@ class PeerCalls:
         self._wake()
 
     def frame(self, peer: int, kind: int, body: bytes | memoryview) -> None:
-        """Take a frame.
+        """Handle a frame from a peer.
 
         Raises:
             BadFrame: the frame is not a message, or has a command of an unknown format, which must not enter the log.

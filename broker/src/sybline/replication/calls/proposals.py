@@ -1,9 +1,8 @@
 """The commands that this member has proposed, and the callers that wait for their replies.
 
-Each command gets a number (origin, sequence). If a command fails, its caller gets a definite error only if each
-hand-over to a leader was refused; otherwise the outcome is unknown (ADR-0003). When the leader or the connection to it
-changes, every command without a reply is handed over again. A repeat has the same number, so the state machine applies
-it once (P-9).
+Each command gets a request id (origin, sequence). A failed command has a definite error only if every submission to a
+leader was rejected; otherwise its outcome is unknown (ADR-0003). When the leader or the connection to it changes, every
+command without a reply is submitted again. A retry has the same id, so the state machine applies it once (P-9).
 """
 
 from collections.abc import Callable
@@ -23,7 +22,7 @@ WAITER_BYTES = 1_024  # memory of a waiting command besides its payload; it coun
 
 
 class ReplyFuture(Protocol):
-    """Takes the outcome of a command; an asyncio.Future is one."""
+    """Receives the outcome of a command. An asyncio.Future satisfies this protocol."""
 
     def done(self) -> bool: ...
 
@@ -40,11 +39,11 @@ class _Waiter:
         self.answer = answer
         self.started_s = started_s
         self.deadline_s = deadline_s
-        self.give_up_s = 0.0  # when to give up, while the command is certainly in no log
+        self.give_up_s = 0.0  # when to give up, as long as the command is definitely in no log
         self.wait_for_leader(started_s)
-        self.sends = 0  # how often it was handed over
-        self.refusals = 0  # how often it was definitely refused; if this is less than `sends`, it may be in a log
-        self.retry_s: float | None = 0.0  # when to hand it over; None: handed over, no news
+        self.sends = 0  # how often it was submitted
+        self.refusals = 0  # how often it was definitely rejected; if this is less than `sends`, it may be in a log
+        self.retry_s: float | None = 0.0  # when to submit it again; None if no retry is scheduled
 
     @property
     def may_be_appended(self) -> bool:
@@ -76,8 +75,9 @@ class Proposals:
         observer: Observer,
         log_now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`origin` numbers this process; no other process has the same number. `log_now_ms` returns the log time
-        that an entry would get now.
+        """`origin` identifies this process, and no other process has the same one.
+
+        `log_now_ms` returns the log time that an entry would get now.
         """
         self._log_now_ms = log_now_ms
         self.origin = origin
@@ -105,10 +105,10 @@ class Proposals:
         return self._next_event_s
 
     def add(self, command: AnyCommand, *, deadline_s: float, answer: ReplyFuture) -> int:
-        """Number a command, hand it on and return its sequence. `deadline_s` is seconds from now.
+        """Assign a sequence to a command, submit it, and return the sequence. `deadline_s` is seconds from now.
 
         Raises:
-            NotProposed: the deadline has passed already, or this member stops.
+            NotProposed: the deadline has passed already, or this member is stopping.
             Overloaded: the bound on pending bytes is reached (Z-6).
         """
         if self._stopped or deadline_s <= 0:
@@ -123,7 +123,7 @@ class Proposals:
         if self._route_open:
             self._hand_over(sequence, waiter)
         else:
-            waiter.retry_s = None  # route_changed hands it over
+            waiter.retry_s = None  # `route_changed` submits it
         self._expect(waiter)
         return sequence
 
@@ -132,7 +132,7 @@ class Proposals:
         self._remove(sequence)
 
     def applied(self, sequence: int, reply: AnyReply) -> None:
-        """An entry of this origin was applied here: answer its caller."""
+        """Reply to the caller of a command of this origin that was applied here."""
         waiter = self._remove(sequence)
         if waiter is None or waiter.answer.done():
             return
@@ -143,14 +143,14 @@ class Proposals:
         self._observer.proposal_seconds(self._clock.monotonic_s() - waiter.started_s)
 
     def restored(self, reply_to: Callable[[int, int], AnyReply | None]) -> None:
-        """The state was replaced by a newer one: answer the commands whose replies it contains."""
+        """After a snapshot has replaced the state, complete the commands whose replies it contains."""
         for sequence in list(self._waiters):
             reply = reply_to(self.origin, sequence)
             if reply is not None:
                 self.applied(sequence, reply)
 
     def route_changed(self, *, is_open: bool) -> None:
-        """The leader, or the connection to it, changed: hand over again all commands without an answer."""
+        """Resubmit all commands without a reply, because the leader or the connection to it changed."""
         self._route_open = is_open
         for sequence, waiter in list(self._waiters.items()):
             if is_open:
@@ -160,7 +160,7 @@ class Proposals:
             self._expect(waiter)
 
     def refused(self, sequence: int, overload: Overloaded | None) -> None:
-        """A leader definitely did not append a command. `overload`: the reason why a repeat would fail, too."""
+        """Record that a leader definitely did not append a command. `overload` is set if a retry would fail too."""
         waiter = self._waiters.get(sequence)
         if waiter is None:
             return
@@ -175,7 +175,7 @@ class Proposals:
         self._expect(waiter)
 
     def poll(self, now_s: float) -> float:
-        """Fail overdue commands and repeat refused ones. Return when to call again (monotonic seconds)."""
+        """Fail overdue commands and retry rejected ones. Return when to call again (monotonic seconds)."""
         if now_s < self._next_event_s:
             return self._next_event_s
         self._next_event_s = float("inf")
@@ -189,11 +189,11 @@ class Proposals:
         self._fail_all(NotProposed("this member stops"))
 
     def removed(self) -> None:
-        """This member was removed and gets no more entries: fail all waiting commands."""
+        """Fail all waiting commands, because this member was removed and receives no more entries."""
         self._fail_all(NoLeader(REMOVED))
 
     def _fail_all(self, error: SyblineError) -> None:
-        """Fail all waiters: with `error` if the command was never handed over, otherwise with an unknown outcome."""
+        """Fail all waiters: with `error` if the command is definitely in no log, otherwise with an unknown outcome."""
         for sequence, waiter in list(self._waiters.items()):
             unknown = OutcomeUnknown(f"{error} before the outcome is known")
             self._fail(sequence, unknown if waiter.may_be_appended else error)
@@ -215,7 +215,7 @@ class Proposals:
 
     def _hand_over(self, sequence: int, waiter: _Waiter) -> None:
         waiter.retry_s = None
-        waiter.sends += 1  # before the call, because a refusal may come back from inside it
+        waiter.sends += 1  # before the call, because a rejection may come back from inside it
         if not self._route.propose(waiter.payload, partial(self.refused, sequence)):
             waiter.sends -= 1
             waiter.retry_s = self._retry_at_s()

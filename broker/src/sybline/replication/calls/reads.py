@@ -1,8 +1,8 @@
-"""The linearizable reads of this member (read index): barriers that wait, and their requests to the leader.
+"""The linearizable reads of this member (read index): waiting barriers, and their requests to the leader.
 
-Barriers without a note that are added before a request is sent share this request, so one round of heartbeats confirms
-them all. When the leader or the connection changes, the request is repeated, which is always safe, because a read
-changes nothing.
+Barriers without a note that are added before a request is sent share that request, so one heartbeat round confirms them
+all. When the leader or the connection changes, the request is retried. That is always safe, because a read changes
+nothing.
 """
 
 from typing import Protocol
@@ -16,7 +16,7 @@ from sybline.replication.raft.node import RaftNode
 
 
 class ReadFuture(Protocol):
-    """Takes the leader's answer to the note; an asyncio.Future is one."""
+    """Receives the leader's response to the note. An asyncio.Future satisfies this protocol."""
 
     def done(self) -> bool: ...
 
@@ -30,7 +30,7 @@ class _Barrier:
 
     def __init__(self, answer: ReadFuture, now_s: float, deadline_s: float) -> None:
         self.answer = answer
-        # a read changes nothing, so no outcome is unknown
+        # A read changes nothing, so its outcome is never unknown.
         self.ends_s = now_s + min(deadline_s * limits.SHARE_OF_DEADLINE, limits.LEADER_WAIT_S)
 
 
@@ -42,7 +42,7 @@ class _Request:
         self.barriers: list[_Barrier] = []
         self.sent = False
         self.retry_s: float | None = None
-        # the entry that must be applied here first; None: the leader has not answered yet
+        # The entry that must be applied here first; None until the leader has responded.
         self.index: int | None = None
         self.note_answer = b""
 
@@ -51,7 +51,7 @@ class Reads:
     """The barriers of one process, by request."""
 
     def __init__(self, *, node: RaftNode, route: LeaderRoute, clock: Clock, first_request: int) -> None:
-        """`first_request` is random, so that an answer to an earlier process of this member matches no request."""
+        """`first_request` is random, so that a response to an earlier process of this member matches no request."""
         self._node = node
         self._route = route
         self._clock = clock
@@ -117,7 +117,7 @@ class Reads:
             self._send(number)
 
     def answered(self, number: int, index: int | None, note_answer: bytes) -> None:
-        """The leader answered with the index to wait for; None: it could not confirm that it leads."""
+        """Handle the leader's response. `index` is None if it could not confirm its leadership."""
         request = self._requests.get(number)
         if request is None or request.index is not None:
             return
@@ -137,7 +137,7 @@ class Reads:
                 self._resolve_if_applied(number, request, index)
 
     def route_changed(self, *, is_open: bool) -> None:
-        """The leader or the connection to it changed: repeat the requests without an answer."""
+        """Retry the requests without a response, because the leader or the connection to it changed."""
         self._route_open = is_open
         self._collecting = None
         self._unsent = []
@@ -149,7 +149,7 @@ class Reads:
         self.flush()
 
     def poll(self, now_s: float) -> float:
-        """Fail barriers whose time is over and repeat refused requests.
+        """Fail the barriers that have timed out, and retry rejected requests.
 
         Return when to call again (monotonic seconds).
         """

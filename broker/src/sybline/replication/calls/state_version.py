@@ -1,9 +1,9 @@
-"""How the version of the replicated state rises: once every member of the cluster knows the next one.
+"""Raises the version of the replicated state once every member of the cluster supports the next one.
 
-Members say in the opening of a connection which version they know (`peers/handshake.py`). A member that is not
-connected counts as one that knows none, because it may come back with an older program. A call that needs a later
-version than the one in force waits for a moment, because a new cluster raises its version soon after its start. Then
-the call is refused, and the error names the members that are too old.
+Members announce the newest version they support in the handshake (`peers/handshake.py`). A disconnected member counts
+as supporting none, because it may come back with an older release. A call that needs a later version than the effective
+one waits briefly, because a new cluster raises its version soon after it starts. After that the call is rejected, and
+the error names the members that are too old.
 """
 
 import asyncio
@@ -17,13 +17,13 @@ from sybline.replication.interface import Membership, MemberView
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
 
-LOOK_S: Final = 0.2  # how often a leader compares the versions that the members know
+LOOK_S: Final = 0.2  # how often the leader compares the versions that the members support
 RAISED_S: Final = 2.0  # how long a call waits for members that may still be connecting
 _LOOK_WHILE_WAITING_S: Final = 0.02
 
 
 class StateVersion:
-    """The version in force, and when to raise it."""
+    """Tracks the effective state version, and decides when to raise it."""
 
     def __init__(self, *, clock: Clock, state: MachineState, membership: Callable[[], Membership]) -> None:
         """`membership` returns this member's own view."""
@@ -33,9 +33,9 @@ class StateVersion:
         self._next_look_s = 0.0
 
     def to_raise(self, now_s: float) -> int | None:
-        """Return the newest version that all members know, for the leader to propose; None: it is in force already.
+        """Return the newest version that all members support, or None if it is already effective.
 
-        A leader calls this in every turn. Most calls return at once, without looking at the members.
+        The leader calls this in every turn, and proposes the result. Most calls return without checking the members.
         """
         in_force = self._state.machine.version
         if now_s < self._next_look_s or in_force >= versions.KNOWN:
@@ -45,10 +45,10 @@ class StateVersion:
         return common if common > in_force else None
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:
-        """Return once the version that a command needs is in force.
+        """Return once the version that a command needs is effective.
 
         Raises:
-            MembersTooOld: some members do not know this version. Nothing was done.
+            MembersTooOld: some members do not support this version. Nothing was done.
         """
         needed = versions.needed_by(command)
         ends_s = self._clock.monotonic_s() + min(deadline_s / 2, RAISED_S)
@@ -61,11 +61,11 @@ class StateVersion:
 
 
 def held_back_because(view: Membership) -> str:
-    """Return which members keep the state at its version; "": it is the newest that the observer knows."""
+    """Return which members block a version upgrade, or "" if the state has the newest version known here."""
     if view.state_version >= versions.KNOWN:
         return ""
     behind = [member for member in view.members if member.known_state_version <= view.state_version]
-    # A leader of the first release says nothing about any member, itself included.
+    # A leader of release 0.1.0 reports no version for any member, including itself.
     silent = [member for member in behind if member.info.id == view.leader and not member.known_state_version]
     return _describe(silent or behind)
 

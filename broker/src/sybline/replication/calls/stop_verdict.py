@@ -1,7 +1,7 @@
-"""Whether a member may be stopped now: one rule for every planned disruption. No I/O.
+"""Decides whether a member may be stopped now. The same rule covers every planned disruption. No I/O.
 
-A wrong "no" costs minutes, but a wrong "yes" may stop the service. So the answer is "no" when anything is missing, old
-or unconfirmed. After an allowed stop, a quorum of healthy voters that have caught up is still there.
+A wrong "no" costs minutes, but a wrong "yes" may cause an outage. The verdict is therefore "no" when anything is
+missing, stale or unconfirmed. An allowed stop leaves a quorum of healthy voters that have caught up.
 """
 
 from dataclasses import dataclass
@@ -33,12 +33,12 @@ class StopEvidence:
     voters: int
     quorum: int  # of all voters
     fit_without_it: tuple[int, ...]  # the voters that are healthy and caught up, without this member
-    hand_over_to: int | None  # the voter that should lead next, if this member leads; None: none is needed, or none can
+    hand_over_to: int | None  # the next leader; None if this member is not the leader, or no voter qualifies
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The answer, as a sentence for people and as a reason for programs."""
+    """The decision, as a sentence for people and as a reason for programs."""
 
     reason: StopReason
     text: str
@@ -56,15 +56,16 @@ def is_healthy(member: MemberView, view: Membership, heard_s: float) -> bool:
 
 
 def is_caught_up(member: MemberView) -> bool:
-    """Return whether the member lacks only few entries of the leader's log."""
+    """Return whether the member lags behind the leader's log by only a few entries."""
     return member.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX
 
 
 def may_stop(member: int, view: Membership, *, is_confirmed: bool, heard_s: float) -> Verdict:
-    """Decide whether one member may be stopped, for a while or for ever.
+    """Decide whether one member may be stopped, temporarily or permanently.
 
-    `is_confirmed`: the view comes from a leader, and a quorum confirmed after the question that it leads. `heard_s` is
-    one election time-out. A member that was not heard for longer is not healthy, and an older view is not used.
+    Args:
+        is_confirmed: Whether the view is from a leader that a quorum confirmed after the request.
+        heard_s: One election timeout. A member that was silent for longer is unhealthy, and an older view is not used.
     """
     facts = _gather(member, view, heard_s)
     reason, text = _judge(member, view, is_confirmed=is_confirmed, heard_s=heard_s, facts=facts)

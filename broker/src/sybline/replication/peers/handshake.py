@@ -34,10 +34,10 @@ REASON_BYTES_MAX = 300
 # magic, protocol, flags, cluster, group, member, cluster uid, configuration version, nonce; then the name
 _HELLO = struct.Struct(f"<IHB16sIQQQ{NONCE_BYTES}s")
 _HAS_SECRET, _IS_BLANK, _IS_PROBE = 1, 2, 4
-# The other five bits of the flags are the newest version of the state that the sender knows, minus 1. Members of the
-# first release leave them 0 and ignore them. More than 32 versions need another protocol version.
+# The other five bits of the flags are the newest state version that the sender supports, minus 1. Members of release
+# 0.1.0 leave them 0 and ignore them. More than 32 versions need another protocol version.
 _KNOWN_VERSION_SHIFT, _KNOWN_VERSION_MAX = 3, 32
-_FIRST_RELEASE_VERSION = 1  # the only version of the state that members of the first release know
+_FIRST_RELEASE_VERSION = 1  # the only state version that release 0.1.0 supports
 _PROOF_CONTEXT = b"sybline peer 1 "
 
 Judge = Callable[[Introduction], Refusal | None]
@@ -54,7 +54,7 @@ class HandshakeKind(IntEnum):
 
 
 class HandshakeRefused(Exception):
-    """One of the two sides refuses the connection. `frames` are still sent to the other side."""
+    """One of the two sides rejects the connection. `frames` are still sent to the other side."""
 
     def __init__(self, reason: str, frames: Frames | None = None) -> None:
         super().__init__(reason)
@@ -62,7 +62,7 @@ class HandshakeRefused(Exception):
 
 
 class ToldRefused(HandshakeRefused):
-    """The other side refused this member, after it had proved itself."""
+    """The other side authenticated itself, and then rejected this member."""
 
     def __init__(self, member: int, refusal: Refusal) -> None:
         super().__init__(f"refused by member {member}: {refusal.text}")
@@ -72,14 +72,14 @@ class ToldRefused(HandshakeRefused):
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """The facts that one side of a handshake needs."""
+    """The parameters of one side of a handshake."""
 
     identity: Identity
     introduction: Introduction
-    secret: bytes  # empty: there is none
+    secret: bytes  # empty if the cluster has no secret
     judge: Judge
     nonce: bytes
-    # The secret for members of the first release, which counted white space around it as a part of it; empty: `secret`.
+    # The secret for members of release 0.1.0, which did not strip white space from it. If empty, `secret` is used.
     earlier_secret: bytes = b""
 
 
@@ -87,9 +87,9 @@ class Handshake:
     """One side of one handshake."""
 
     def __init__(self, side: Side, *, dials: bool, expected: int | None = None, is_probe: bool = False) -> None:
-        """`expected` is the member that was dialled; None: any member may answer.
+        """`expected` is the member that was dialled, or None to accept any.
 
-        `is_probe`: the dialer only asks which member is there.
+        With `is_probe`, the dialer only asks which member is there.
         """
         self._side = side
         self._expected = expected
@@ -97,15 +97,15 @@ class Handshake:
         self._hello = self._build_hello()
         self._other_hello = b""
         self._other_is_probe = False
-        self._is_proven = False  # whether the other side has proved itself
+        self._is_proven = False  # whether the other side is authenticated
         self._has_judged = False
         self.is_dialer = dials
-        self.other: Introduction | None = None  # as it says in its hello
+        self.other: Introduction | None = None  # as announced in its hello
         self.is_done = False
 
     @property
     def peer(self) -> int | None:
-        """Return the member at the other end, as it says in its hello."""
+        """Return the member at the other end, as announced in its hello."""
         return None if self.other is None else self.other.member
 
     def first_frames(self) -> Frames:
@@ -113,7 +113,7 @@ class Handshake:
         return [(HandshakeKind.HELLO, self._hello)] if self.is_dialer else []
 
     def received(self, kind: int, body: bytes) -> Frames:
-        """Take a frame and return the frames to send. Afterwards check `is_done`.
+        """Handle a frame and return the frames to send. Check `is_done` afterwards.
 
         Raises:
             HandshakeRefused: the connection must be closed.
@@ -175,7 +175,7 @@ class Handshake:
         self.other = Introduction(member, name, uid, configuration, bool(flags & _IS_BLANK), known_version)
 
     def _mismatch(self, version: int, flags: int, cluster: bytes, group: int, member: int) -> str:
-        """Return why the hello of the other side does not match this member; "": it matches."""
+        """Return why the other side's hello does not match this member, or "" if it matches."""
         own = self._side.identity
         if version != PROTOCOL_VERSION:
             return f"protocol version {version}, here it is {PROTOCOL_VERSION}"
@@ -183,7 +183,7 @@ class Handshake:
             return "another cluster id"
         if group != own.group:
             return f"group {group}, here it is {own.group}"
-        is_probe = self._is_probe or flags & _IS_PROBE  # a probe may come from a member with any number
+        is_probe = self._is_probe or flags & _IS_PROBE  # a probe may come from a member with any id
         if not member or (member == own.member and not is_probe):
             return f"member {member} cannot talk to member {own.member}"
         if self._expected not in (None, member):
@@ -192,7 +192,7 @@ class Handshake:
             return "one side has a cluster secret and the other has none"
         return ""
 
-    # --- proof and judgement ---
+    # --- authentication and admission ---
     def _check_proof(self, body: bytes) -> Frames:
         if not hmac.compare_digest(body, self._proof(self._other_hello, self._hello)):
             reason = "the cluster secret is not the same"
@@ -225,11 +225,11 @@ _KINDS = {bytes([kind]): kind for kind in RefusalKind}
 
 
 def _refused(reason: str, kind: RefusalKind = RefusalKind.OTHER) -> Frames:
-    """Return the frame that tells the other side the reason."""
+    """Return the frame that reports the reason to the other side."""
     return [(HandshakeKind.REFUSED, bytes([kind]) + reason.encode()[:REASON_BYTES_MAX])]
 
 
 def _printable(text: bytes) -> str:
-    """Return text of the other side without characters that could harm the log."""
+    """Return a peer's text with unprintable characters replaced, so that it is safe to log."""
     shown = text[:REASON_BYTES_MAX].decode("utf-8", "replace")
     return "".join(c if c.isprintable() else "?" for c in shown)

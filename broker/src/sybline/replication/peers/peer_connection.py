@@ -1,7 +1,7 @@
-"""One TCP connection to a peer: bytes to frames, frames to bytes, and the member at the other end.
+"""One TCP connection to a peer: framing, buffers, and the member at the other end.
 
 A connection has its receive buffer, the frames queued for the next write, and its handshake. The transport decides what
-a frame means, and which of several connections of a peer counts. A `Probe` opens a connection only to ask which member
+a frame means, and which of a peer's connections is the live one. A `Probe` opens a connection only to ask which member
 is there.
 """
 
@@ -24,7 +24,7 @@ from sybline.util.binary import join_small
 class PeerSecurity(Protocol):
     """The certificates of this member.
 
-    They are asked for at each connection, so that a new one counts from the next on.
+    They are requested for each connection, so a renewed certificate is used from the next one on.
     """
 
     def for_listening(self) -> ssl.SSLContext:
@@ -34,7 +34,7 @@ class PeerSecurity(Protocol):
         """Return the context for dialling a member. It checks the host name."""
 
     def refusal(self, certificate: Mapping[str, Any] | None) -> str:
-        """Return why a valid certificate is not one of a member; "": it is one."""
+        """Return why a valid certificate does not belong to a member, or "" if it does."""
 
 
 KEEPALIVE_KIND = 0
@@ -74,7 +74,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray(limits.KIB * 4)  # it grows after the handshake
         self._view = memoryview(self._buffer)
-        self._start = 0  # offset of the first byte that was not taken yet
+        self._start = 0  # offset of the first unconsumed byte
         self._end = 0  # offset after the last received byte
         self._frame_bytes_max = HANDSHAKE_FRAME_BYTES_MAX
         self._queued: list[bytes] = []
@@ -114,7 +114,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             self._transport.writelines(join_small(parts))
 
     def count_silence(self) -> int:
-        """Return how many calls in a row, including this one, found that nothing had arrived since the call before."""
+        """Return the number of consecutive calls, including this one, between which nothing has arrived."""
         self._silent_checks = 0 if self._received_something else self._silent_checks + 1
         self._received_something = False
         return self._silent_checks
@@ -127,7 +127,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             self.closed.set()
 
     def abort(self) -> None:
-        """Close the connection at once and drop unsent bytes. One that is being opened closes as soon as it is open."""
+        """Close the connection immediately and drop unsent bytes. One that is being opened closes as soon as it is open."""
         self._is_aborted = True
         if self._transport is not None:
             self._transport.abort()
@@ -197,10 +197,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             self._owner.opened(self)
 
     def _reset_buffer(self) -> None:
-        """Start again at the front of the buffer, after every byte was taken.
-
-        A large buffer is replaced by a usual one.
-        """
+        """Rewind the buffer after every byte was consumed. An oversized buffer is replaced by a normal one."""
         self._start = self._end = 0
         if self.peer is not None and len(self._buffer) != RECEIVE_BUFFER_BYTES:
             self._replace(RECEIVE_BUFFER_BYTES)
@@ -225,7 +222,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         view[: self._end - self._start] = self._view[self._start : self._end]
         self._buffer, self._view = buffer, view
 
-    # --- the opening ---
+    # --- the handshake ---
     def _check_certificate(self, transport: asyncio.Transport) -> None:
         if self._security is None:
             return
@@ -251,34 +248,34 @@ class Probe:
         self._answer: asyncio.Future[Introduction] = asyncio.get_running_loop().create_future()
 
     async def answer(self) -> Introduction:
-        """Return the member that answered.
+        """Return the member that responded.
 
         Raises:
-            Unreachable: no member of this cluster answered.
+            Unreachable: no member of this cluster responded.
         """
         return await self._answer
 
     # --- peer_connection.Owner ---
     def opened(self, connection: PeerConnection) -> None:
-        """Store the answer and close the connection."""
+        """Store the peer's introduction and close the connection."""
         introduction = connection.handshake.other
         if introduction is not None and not self._answer.done():
             self._answer.set_result(introduction)
         connection.close()
 
     def refused(self, connection: PeerConnection, error: HandshakeRefused) -> None:
-        """End with the reason of the refusal."""
+        """Fail with the reason for the rejection."""
         self._fail(str(error))
 
     def frame(self, connection: PeerConnection, kind: int, body: memoryview) -> None:
         """Ignore frames, because a probe sends no request."""
 
     def broken(self, connection: PeerConnection, reason: str) -> None:
-        """End, because the answer is not in the protocol of members."""
+        """Fail, because the response is not in the peer protocol."""
         self._fail(reason)
 
     def lost(self, connection: PeerConnection) -> None:
-        """End, because the connection was closed."""
+        """Fail, because the connection was closed."""
         self._fail("the connection was closed")
 
     def _fail(self, reason: str) -> None:
@@ -295,9 +292,9 @@ def remote_address(accepted: socket.socket) -> str:
 
 
 def _show(name: tuple[Any, ...] | None) -> str:
-    """Return an address as text, from the form in which a socket has it."""
+    """Format a socket address."""
     if name is None:
         return "unknown"
     host, port, *_ = name
-    # The prefix belongs to an IPv4 address, as a socket for both families has it.
+    # A dual-stack socket reports an IPv4 address with this prefix.
     return join_address(host.removeprefix("::ffff:"), port)

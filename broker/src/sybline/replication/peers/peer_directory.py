@@ -1,6 +1,6 @@
 """The peers of this member: their addresses, which of them to dial, which may connect, and what is known of them.
 
-This module also decides what this member does when another one refuses it. It does not change the membership.
+This module also decides what this member does when another one rejects it. It does not change the membership.
 """
 
 import math
@@ -36,11 +36,12 @@ class PeerDirectory:
         edge: FailStopEdge,
         wake: Callable[[], None],
     ) -> None:
-        """`addresses` are those in the settings, which are used besides those in the configuration.
+        """Create the directory.
 
-        `is_proven`: members prove themselves, with a secret or with certificates.
-
-        `state_version` returns the version of the replicated state in force.
+        Args:
+            addresses: The addresses from the settings, which are used besides those in the configuration.
+            is_proven: Whether members authenticate, with a secret or with certificates.
+            state_version: Returns the effective version of the replicated state.
         """
         self._node = node
         self._journal = journal
@@ -64,7 +65,7 @@ class PeerDirectory:
         )
 
     def judge(self, peer: Introduction) -> Refusal | None:
-        """Return the reason to refuse a member; None: accept it."""
+        """Return the reason to reject a member, or None to accept it."""
         node = self._node
         facts = AdmissionFacts(
             own=self.introduction(),
@@ -77,9 +78,9 @@ class PeerDirectory:
         return judge(facts, peer)
 
     def refused_by(self, member: int, refusal: Refusal) -> None:
-        """Another member has refused this one: stop if this disk is the wrong one, or take note of the removal."""
+        """Handle a rejection by a peer: stop if this member has lost its disk, or record its removal."""
         if not (self._is_proven or member in self._node.known_members):
-            return  # without a proof, any program could stop this member
+            return  # without authentication, any program could stop this member
         with self._edge:
             if refusal.kind is RefusalKind.LOST_DISK and self._journal.is_blank:
                 raise FailStop(
@@ -117,8 +118,7 @@ class PeerDirectory:
     def view(self, known_state_version: Callable[[int], int]) -> Membership:
         """Return this member's view of all members.
 
-        `known_state_version` returns the version of the replicated state that a peer's program knows; 0: it is not
-        connected.
+        `known_state_version` returns the newest state version that a peer supports, or 0 if it is not connected.
         """
         node, last = self._node, self._journal.last
         progress = {peer.member: peer for peer in node.peers()}

@@ -1,4 +1,4 @@
-"""Warnings that other hosts can cause. They are limited, so that they cannot fill the log."""
+"""Rate-limits the warnings that remote hosts can cause, so that they cannot flood the log."""
 
 import asyncio
 
@@ -6,12 +6,12 @@ import structlog
 
 log = structlog.get_logger(__name__)
 
-INTERVAL_S = 10.0  # in this time …
-LINES_MAX = 8  # … at most so many lines are logged, each with another reason
+INTERVAL_S = 10.0  # length of the rate-limit window
+LINES_MAX = 8  # lines per window, each with a different reason
 
 
 class RareWarnings:
-    """Limits the warnings of one kind. The next line says how many were left out."""
+    """Rate-limits one kind of warning. The next logged line reports how many were suppressed."""
 
     def __init__(self) -> None:
         self._reasons: set[str] = set()  # that were logged since `_since_s`
@@ -19,7 +19,7 @@ class RareWarnings:
         self._left_out = 0
 
     def warn(self, event: str, *, address: str, reason: str) -> None:
-        """Log a warning, or count it as left out."""
+        """Log a warning, or count it as suppressed."""
         now_s = asyncio.get_running_loop().time()
         if now_s - self._since_s >= INTERVAL_S:
             self._since_s = now_s

@@ -1,13 +1,13 @@
 """The connections between members: listening, dialling, and one live connection for each peer.
 
-Of two members, one dials. The other one dials only after it has had no connection for a while. When a peer has several
-connections the newest one counts, because two at once would break the order of messages. The membership decides which
-peers to dial (`set_links`), but any member that proves itself may connect.
+Of two members, one dials. The other dials only after it has had no connection for a while. If a peer has several
+connections, only the newest is used, because two at once would reorder messages. The membership decides which peers to
+dial (`set_links`), but any authenticated member may connect.
 
 The transport does not know the messages: a frame is a kind and a body. It never unpickles anything, and checks the
 length of a frame before it waits for the bytes.
 
-Frame: u32 length of the rest (little endian), u8 kind, body. Kind 0 with an empty body keeps an idle connection alive.
+Frame: u32 length of the rest (little endian), u8 kind, body. Kind 0 with an empty body is a keepalive.
 """
 
 import asyncio
@@ -52,29 +52,29 @@ REDIAL_S_FIRST = 0.1
 REDIAL_S_MAX = 1.0
 REDIAL_FACTOR = 1.6
 STAND_IN_S = 3.0  # after this time without a connection the other side dials too
-OPENINGS_MAX = 64  # connections whose other side has not proved itself yet
+OPENINGS_MAX = 64  # limit on connections that are not authenticated yet
 
 
 class Receiver(Protocol):
-    """Gets all messages that arrive: `PeerCalls`. It is called on the loop, but never inside `send` or `flush`."""
+    """Receives all incoming frames (`PeerCalls`). It is called on the loop, but never inside `send` or `flush`."""
 
     def connected(self, peer: int) -> None: ...
 
     def disconnected(self, peer: int) -> None: ...
 
     def frame(self, peer: int, kind: int, body: memoryview) -> None:
-        """Take a frame. The view is valid during this call only. BadFrame closes the connection."""
+        """Handle a frame. The view is valid during this call only. BadFrame closes the connection."""
 
 
 class Admission(Protocol):
-    """Says what other members should know of this one, and which of them may connect: `PeerDirectory`."""
+    """Introduces this member to its peers, and decides which of them may connect (`PeerDirectory`)."""
 
     def introduction(self) -> Introduction: ...
 
     def judge(self, peer: Introduction) -> Refusal | None: ...
 
     def refused_by(self, member: int, refusal: Refusal) -> None:
-        """Take note that a member refused this one. That member has proved itself."""
+        """Handle a rejection by an authenticated member."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,14 +87,14 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class TransportSettings:
-    """The address to listen on, the identity of this member, and its proof."""
+    """The listen address, identity and credentials of this member."""
 
     identity: Identity
     listen_host: str
-    listen_port: int  # 0: any free port
+    listen_port: int  # 0 picks any free port
     secret: bytes = b""
-    tls: PeerSecurity | None = None  # None: plain TCP
-    earlier_secret: bytes = b""  # another form of the secret, which members of the first release use (`Side`)
+    tls: PeerSecurity | None = None  # if None, peers use plain TCP
+    earlier_secret: bytes = b""  # the form of the secret that release 0.1.0 uses (`Side`)
 
 
 class PeerTransport:
@@ -103,7 +103,7 @@ class PeerTransport:
     def __init__(
         self, settings: TransportSettings, *, rng: random.Random, counters: Counters, edge: FailStopEdge
     ) -> None:
-        """Listening and dialling run inside `edge`, so an unexpected error there ends the member."""
+        """Listening and dialling run inside `edge`, so an unexpected error there stops the member."""
         self._settings = settings
         self._receiver: Receiver  # `start` sets both, and nothing arrives before
         self._admission: Admission
@@ -119,8 +119,8 @@ class PeerTransport:
         self._acceptor: Acceptor | None = None
         self._accepting: dict[PeerConnection, asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
-        self._unproven_warnings = RareWarnings()  # about connections whose other side has not proved itself
-        self._member_warnings = RareWarnings()  # separate, so that other programs cannot use them up
+        self._unproven_warnings = RareWarnings()  # for unauthenticated connections
+        self._member_warnings = RareWarnings()  # separate, so that unauthenticated clients cannot use up the quota
         self._is_stopping = False
 
     @property
@@ -134,7 +134,7 @@ class PeerTransport:
         return connection is not None and not connection.is_closing
 
     def known_state_version(self, peer: int) -> int:
-        """Return the newest version of the replicated state that a peer's program knows; 0: it is not connected."""
+        """Return the newest state version that a peer supports, or 0 if it is not connected."""
         connection = self._live.get(peer)
         if connection is None or connection.is_closing or connection.handshake.other is None:
             return 0
@@ -239,7 +239,7 @@ class PeerTransport:
         for connection in unflushed:
             connection.flush()
 
-    # --- news of connections (peer_connection.Owner) ---
+    # --- connection events (peer_connection.Owner) ---
     def opened(self, connection: PeerConnection) -> None:
         """Use this connection for its peer from now on, and close an older one."""
         self._close_opening(connection)
@@ -255,7 +255,7 @@ class PeerTransport:
         self._receiver.connected(peer)
 
     def refused(self, connection: PeerConnection, error: HandshakeRefused) -> None:
-        """Count and log a failed handshake. `Admission.refused_by` decides what a refusal by a member means."""
+        """Count and log a failed handshake. `Admission.refused_by` decides what a rejection by a member means."""
         if isinstance(error, ToldRefused):
             self._note_refusal(self._member_warnings, connection.remote_address, str(error))
             self._admission.refused_by(error.member, error.refusal)
@@ -263,7 +263,7 @@ class PeerTransport:
             self._note_refusal(self._unproven_warnings, connection.remote_address, str(error))
 
     def _note_refusal(self, warnings: RareWarnings, address: str, reason: str) -> None:
-        """Count and log a refusal."""
+        """Count and log a rejection."""
         self._counters.handshakes_refused += 1
         warnings.warn("peer_refused", address=address, reason=reason)
 
@@ -306,7 +306,7 @@ class PeerTransport:
             task.add_done_callback(partial(self._opened_or_not, accepted, connection))
 
     def _cut_off_oldest(self) -> None:
-        """Close the connection that has been waiting longest for a proof. The newest may be from a member."""
+        """Close the oldest unauthenticated connection. The newest is more likely to be from a member."""
         oldest = next((each for each in self._openings if not each.handshake.is_dialer), None)
         if oldest is None:
             return
@@ -422,7 +422,7 @@ class PeerTransport:
             self._note_refusal(self._unproven_warnings, address, f"TLS: {error.args[-1]}")
 
     def _forget_unopened(self, connection: PeerConnection) -> None:
-        """Forget a connection that was never opened. Otherwise it would take one of the few places for openings."""
+        """Forget a connection that never opened, which would otherwise count against OPENINGS_MAX."""
         if connection.is_closing:
             self._close_opening(connection)
 

@@ -1,7 +1,7 @@
-"""When a member writes a checkpoint, and the writing: slice by slice, so that the loop turns in between.
+"""Decides when a member writes a checkpoint, and writes it in slices so that the event loop keeps running.
 
 Only the slices are written in the file thread; everything else runs on the loop. The journal decides what a checkpoint
-consists of and when it counts.
+consists of and when it takes effect.
 """
 
 import math
@@ -15,15 +15,15 @@ from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.upkeep import Upkeep
 from sybline.storage.journal import CheckpointJob
 
-RETRY_S: Final = 5.0  # after a checkpoint that found the disk full: each try costs a capture of the state
-# A checkpoint waits for a follower only until so much applying has piled up, because a restart repeats it.
+RETRY_S: Final = 5.0  # delay after a checkpoint hit a full disk; each attempt costs a capture of the state
+# A checkpoint is deferred for a follower only until this much apply time has accumulated, which a restart repeats.
 WAITS_WORK_S: Final = 60.0
-WAIT_LOOK_S: Final = 0.1  # how often a waiting checkpoint is checked, because each check adds up all file sizes
+WAIT_LOOK_S: Final = 0.1  # poll interval of a deferred checkpoint; each poll adds up all file sizes
 
 
 @dataclass(frozen=True, slots=True)
 class CheckpointDistance:
-    """When to write a checkpoint: after so many entries, so many bytes, or so many seconds of applying."""
+    """The checkpoint thresholds: a number of entries, of log bytes, or of seconds spent applying."""
 
     entries: int = limits.CHECKPOINT_ENTRIES_DEFAULT
     log_bytes: int = limits.CHECKPOINT_LOG_BYTES
@@ -54,9 +54,9 @@ class Checkpointing:
         self.reset()
 
     def reset(self) -> None:
-        """Count from zero again."""
+        """Reset the progress towards the next checkpoint."""
         self._log_bytes, self._work_s = 0, 0.0
-        self._begun_after = (0, 0.0)  # both values at the beginning of the checkpoint under way
+        self._begun_after = (0, 0.0)  # both values at the start of the running checkpoint
 
     def applied(self, log_bytes: int, work_s: float) -> None:
         """Add the size of applied entries, and how long applying them took."""
@@ -83,10 +83,10 @@ class Checkpointing:
             self.begin(index)
 
     def _waits(self, index: int) -> bool:
-        """Return whether to keep the log for a slow follower, which would otherwise need one image after the other.
+        """Return whether to keep the log for a slow follower, which would otherwise need snapshot after snapshot.
 
-        Stop waiting when the log since the last checkpoint is larger than all other files, which an image consists of:
-        then sending the image is faster. Stop also when the log has taken half of the free space.
+        Stop deferring when the log since the last checkpoint is larger than all other files, which make up a snapshot:
+        sending the snapshot is faster then. Also stop when the log has taken half of the free space.
         """
         journal = self._core.journal
         return (
@@ -97,7 +97,7 @@ class Checkpointing:
         )
 
     def begin(self, index: int) -> None:
-        """Begin a checkpoint at `index`, the last applied entry. No other checkpoint may be under way."""
+        """Begin a checkpoint at `index`, the last applied entry. No other checkpoint may be in progress."""
         begun_after = (self._log_bytes, self._work_s)
         self.reset()
         self._begun_after = begun_after

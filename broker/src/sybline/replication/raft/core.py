@@ -1,8 +1,8 @@
-"""The core that all parts of a Raft node share: term, vote, log, members, and the messages that wait for the disk.
+"""The core that all parts of a Raft node share: term, vote, log, members, and the messages that wait for a sync.
 
 Each part of a node (`Elections`, `Follower`, `Leadership` and so on) is given this core. `RaftNode` is the core with
-its parts. Nothing leaves a member before what it depends on is on disk (rules 3 and 5). The latest configuration in the
-log is in force, committed or not. A storage error ends the member: nothing is retried.
+its parts. No message is sent before the state it depends on is on disk (rules 3 and 5). The latest configuration in the
+log is the effective one, committed or not. A storage error stops the member; nothing is retried.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -32,30 +32,30 @@ STORAGE_ERRORS: Final = (CorruptData, LogRangeError, OSError)
 
 
 def storage_failure(error: Exception) -> FailStop:
-    """Return the reason with which a member ends after a storage error."""
+    """Return the `FailStop` for a storage error."""
     return FailStop(f"{type(error).__name__}: {error}")
 
 
 class NodeListener(Protocol):
-    """Is told what happens in a node. It is called on the loop, and must not call the node from inside.
+    """Receives the events of a node. It is called on the loop, and must not call back into the node.
 
     In a running member, this is `Engine`.
     """
 
     def leader_changed(self, leader: int | None, term: int) -> None:
-        """Another member leads, or none. This member is named only once it is ready to take proposals."""
+        """The leader changed or was lost. This member is reported as leader only once it accepts proposals."""
 
     def applied(self, index: int) -> None:
         """Everything up to `index` is applied."""
 
     def installed(self) -> None:
-        """The state was replaced by the leader's checkpoint."""
+        """The state was replaced by the leader's snapshot."""
 
     def checkpointed(self, index: int) -> None:
         """A checkpoint is on disk."""
 
     def membership_changed(self) -> None:
-        """The membership changed: its members, whether it is committed, or which removed members are still told."""
+        """The configuration, its commit status, or the set of removed members still to be notified has changed."""
 
 
 class RaftCore(LibraryNode):
@@ -74,12 +74,15 @@ class RaftCore(LibraryNode):
         file_thread: Worker | None = None,
         write_sent: Callable[[], None] = lambda: None,
     ) -> None:
-        """`sync_thread` syncs the log; a tick must follow each sync if `RaftNode.has_work`. None: sync within the tick.
+        """Open the core on a journal.
 
-        `file_thread` does all other long file work; a tick must follow. None: do it at once.
-        `write_sent`, which is `PeerTransport.flush`, writes what was sent. It is called before each sync in the thread,
-        because followers need longer than this member, and Python lets only one thread run. It is called again after a
-        sync that the loop has awaited.
+        Args:
+            sync_thread: Syncs the log. A tick must follow each sync if `RaftNode.has_work`. If None, the log is synced
+                within the tick.
+            file_thread: Does all other slow file work; a tick must follow. If None, the work is done inline.
+            write_sent: Flushes sent messages to the sockets (`PeerTransport.flush`). It is called before each sync in
+                the thread, because followers need longer than this member and only one thread holds the GIL. It is
+                called again after a sync that the loop has awaited.
         """
         self.member = member
         self.journal = journal
@@ -89,8 +92,8 @@ class RaftCore(LibraryNode):
         self.timing = timing
         self.configurations = _recovered(journal)
         self.was_member = member in journal.first_configuration.ids or self.configurations.includes(member)
-        self.voters: frozenset[int] = frozenset()  # this and the next four follow the configuration in force
-        self.is_member = self.is_voter = False  # this member is in it, and votes
+        self.voters: frozenset[int] = frozenset()  # this and the next four follow the effective configuration
+        self.is_member = self.is_voter = False  # whether this member is in it, and whether it votes
         self.voting_peers: tuple[int, ...] = ()
         self.others: tuple[int, ...] = ()
         self._follow_configuration()
@@ -99,31 +102,31 @@ class RaftCore(LibraryNode):
         self._write_sent = write_sent
         self._syncing: SyncBatch | None = None
         self._outbox: list[tuple[int, RaftMessage]] = []  # messages that wait for the next sync
-        self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync under way
-        self._vote_write_s = 0.0  # how long the last write of a term, a vote or a cluster number took
-        self.disk_patience_s = 0.0  # how long an election may take on a disk like this one
+        self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
+        self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
+        self.disk_patience_s = 0.0  # extra time that an election may take on a disk this slow
         super().__init__(
             member=member, others=list(self.others), journal=journal, send=send, proposals_max=PROPOSALS_MAX
         )
 
     def election_timeout_s(self) -> float:
-        """Return the next randomised election time-out."""
+        """Return the next randomised election timeout."""
         return self.rng.uniform(self.timing.election_s, self.timing.election_max_s)
 
     # --- the members ---
     @property
     def configuration(self) -> Configuration:
-        """Return the configuration in force: the latest in the log, committed or not."""
+        """Return the effective configuration: the latest in the log, committed or not."""
         return self.configurations.current
 
     @property
     def configuration_index(self) -> int:
-        """Return the index of the configuration in force; at most the checkpoint's, if the log has no newer one."""
+        """Return the index of the effective configuration; at most the checkpoint's, if the log has no newer one."""
         return self.configurations.index
 
     @property
     def is_configuration_committed(self) -> bool:
-        """Return whether this member knows that the configuration in force is committed."""
+        """Return whether this member knows that the effective configuration is committed."""
         return self.configurations.index <= self.commit_index
 
     @property
@@ -138,7 +141,7 @@ class RaftCore(LibraryNode):
         return {info.id: info for configuration in since for info in configuration.members}
 
     def is_quorum(self, members: Iterable[int]) -> bool:
-        """Return whether those of `members` that vote in the configuration in force are a majority of its voters."""
+        """Return whether those of `members` that vote in the effective configuration are a majority of its voters."""
         return len(self.voters.intersection(members)) >= quorums.needed(len(self.voters))
 
     def configuration_at(self, index: int) -> bytes:
@@ -146,7 +149,7 @@ class RaftCore(LibraryNode):
         return encode_configuration(self.configurations.at(index))
 
     def _follow_configuration(self) -> None:
-        """Derive voters and peers from the configuration in force."""
+        """Derive voters and peers from the effective configuration."""
         configuration = self.configurations.current
         self.voters = configuration.voters
         self.is_member, self.is_voter = self.member in configuration.ids, self.member in self.voters
@@ -161,7 +164,7 @@ class RaftCore(LibraryNode):
         return last, self.journal.term(last)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries to the log. A configuration among them is in force at once."""
+        """Append entries to the log. A configuration among them takes effect immediately."""
         self.journal.append(entries)
         found = [entry for entry in entries if entry.kind == CONFIGURATION]
         for entry in found:
@@ -170,7 +173,7 @@ class RaftCore(LibraryNode):
             self._follow_configuration()
 
     def cut(self, index: int) -> None:
-        """Remove the entries from `index` on. The latest configuration before them is in force again."""
+        """Truncate the log from `index` on. The latest configuration before it becomes effective again."""
         self.journal.truncate_from(index)
         if self.configurations.index >= index:
             self.configurations.truncate_from(index)
@@ -187,14 +190,14 @@ class RaftCore(LibraryNode):
         self.set_commit(index)
 
     def reload_configurations(self) -> None:
-        """Read the configurations again, because an image has replaced the log."""
+        """Read the configurations again, because a snapshot has replaced the log."""
         self.configurations = _recovered(self.journal)
         self._follow_configuration()
 
     # --- durability ---
     @property
     def own_lag_entries(self) -> int:
-        """Return how many committed entries are not on this member's disk yet. Other members have them on disk."""
+        """Return how many committed entries are durable on other members, but not yet on this one."""
         return max(0, self.commit_index - self.journal.durable)
 
     @property
@@ -217,20 +220,20 @@ class RaftCore(LibraryNode):
         self._note_vote_write(self.now_s() - began_s)
 
     def store_cluster(self, uid: int) -> None:
-        """Make the cluster's number durable; it is stored beside term and vote."""
+        """Persist the cluster UID, which is stored beside term and vote."""
         began_s = self.now_s()
         self.journal.set_cluster_uid(uid)
         self._note_vote_write(self.now_s() - began_s)
 
     def _note_vote_write(self, taken_s: float) -> None:
-        """Learn how slow the disk is. One slow write proves nothing, and must not delay the next election."""
+        """Track the disk latency. A single slow write is an outlier, and must not delay the next election."""
         self.disk_patience_s = self.timing.patience_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
     def flush(self) -> None:
         """Begin one sync for everything that was appended since the last one began."""
         if self._syncing is not None:
-            return  # the next batch collects meanwhile
+            return  # the next batch accumulates meanwhile
         messages, self._outbox = self._outbox, []
         batch = self.journal.begin_sync()
         if batch is None:
@@ -242,17 +245,17 @@ class RaftCore(LibraryNode):
             self._end_sync(batch)
         else:
             self._write_sent()
-            # A leader with followers goes on, because they work meanwhile. The answer of a follower is awaited there,
-            # and a lone voter commits nothing before its sync.
+            # A leader with followers does not block on the sync, because they work in parallel. A follower blocks,
+            # because the leader waits for its response, and so does a single voter, which commits nothing before it.
             is_awaited = self.role_number != LEADER or not self.voting_peers
             self._sync_thread.start(
                 partial(self._run_sync, batch), partial(self._end_sync, batch), is_awaited=is_awaited
             )
             if self._syncing is None:
-                self._write_sent()  # the answer leaves before the tick goes on
+                self._write_sent()  # send the response before the tick continues
 
     def _run_sync(self, batch: SyncBatch) -> None:
-        """Write the batch and fsync it; in the thread."""
+        """Write the batch and fsync it. This runs in the sync thread."""
         try:
             self.journal.run_sync(batch)
         except OSError as error:
@@ -270,7 +273,7 @@ class RaftCore(LibraryNode):
             self.post(peer, message)
 
     def start_file_work(self, run: Callable[[], None], done: Callable[[], None]) -> None:
-        """Call run() in the file thread, then done() on the loop. A storage error in run() ends the member."""
+        """Call run() in the file thread, then done() on the loop. A storage error in run() stops the member."""
 
         def guarded() -> None:
             try:
@@ -286,7 +289,7 @@ class RaftCore(LibraryNode):
 
 
 def _recovered(journal: Journal) -> ConfigurationHistory:
-    """Return the configurations of a journal that was just opened, or replaced by an image."""
+    """Return the configurations of a journal that was just opened, or replaced by a snapshot."""
     base, base_index = journal.first_configuration, journal.checkpoint_index
     if base_index:
         base = _decode_bytes(journal.checkpoint_configuration, f"the checkpoint at {base_index}")

@@ -10,7 +10,7 @@ from sybline.storage.journal import Journal
 
 
 class Diverged(FailStop):
-    """This member's history is not the cluster's. The text explains the way out."""
+    """This member's history conflicts with the cluster's. The message explains how to recover."""
 
     def __init__(self, leader: int, index: int) -> None:
         super().__init__(
@@ -35,7 +35,7 @@ def check_append(journal: Journal, leader: int, message: Append) -> None:
             return
         if _contradicts(journal, entry.index, entry.term):
             raise Diverged(leader, entry.index)
-        # A leader that was reset to a snapshot with its memory continues its term, and reuses indexes.
+        # A leader whose VM was restored together with its memory continues its term, and reuses indexes.
         is_known = entry.index >= journal.first and journal.term(entry.index) == entry.term
         if is_known and journal.entry(entry.index) != entry:
             raise Diverged(leader, entry.index)

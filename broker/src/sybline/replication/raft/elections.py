@@ -1,11 +1,11 @@
-"""Elections: pre-vote, votes, stickiness, stepping down (rules 1, 5, 6, 7; thesis 4.1, 4.2.3, 9.6).
+"""Elections: pre-vote, voting, leader stickiness, stepping down (rules 1, 5, 6, 7; thesis 4.1, 4.2.3, 9.6).
 
-Timers and connections only decide *when* a member asks for votes; terms, votes and logs decide who may lead. A member
-answers every candidate, because the other members may know of changes that it does not know. Only votes of voters
-count.
+Timers and connections only decide *when* a member campaigns; terms, votes and logs decide who may win. A member
+responds to every candidate, because the others may know of configuration changes that it has not seen. Only the votes
+of voters count.
 
-A first member with an empty disk may have lost its disk. Therefore it takes no part until it has met enough others: if
-the cluster had formed, one of them would know, and refuse it (`membership/admission.py`, ADR-0005).
+A bootstrap member with an empty disk may have lost its disk. It therefore does not participate until it has met enough
+peers: if the cluster had formed, one of them would know, and reject it (`membership/admission.py`, ADR-0005).
 """
 
 import math
@@ -20,20 +20,20 @@ from sybline.replication.raft.quirks import CANDIDATE, FOLLOWER, LEADER
 
 
 class Elections:
-    """The part of a Raft node that elects and is elected. It begins and ends the leadership of this member."""
+    """The part of a Raft node that votes and campaigns. It begins and stops this member's leadership."""
 
     def __init__(self, core: RaftCore, leadership: Leadership) -> None:
         self._core = core
         self._leadership = leadership
         self._votes: set[int] = set()
-        self._prevotes: set[int] | None = None  # None: no pre-vote is under way
+        self._prevotes: set[int] | None = None  # None unless a pre-vote is running
         self._leader_heard_s = -math.inf
-        self._hurry_until_s = -math.inf  # the leader's connection closed: do not wait for time-outs
+        self._hurry_until_s = -math.inf  # after the leader's connection closed, skip the election timeout
         self._is_told_removed = False
         self._wanted_until_s = -math.inf  # see `_is_wanted`
-        # Until this member leads or hears a leader, its disk may be a restored one that has forgotten terms.
+        # Until this member becomes leader or hears from one, its disk may be a restored one that has forgotten terms.
         self._may_have_forgotten = not core.journal.is_blank
-        self._met: set[int] = set()  # first members that have accepted this one since it started
+        self._met: set[int] = set()  # bootstrap members that have accepted this one since it started
         self._must_meet = 0
         first = core.journal.first_configuration
         if core.journal.is_blank and core.member in first.voters:
@@ -43,11 +43,11 @@ class Elections:
     # --- whether this member may ask for votes ---
     @property
     def takes_part(self) -> bool:
-        """Return whether this member takes part in the cluster; False: its empty disk may be a lost one."""
+        """Return whether this member participates in Raft. It does not while its empty disk may be a lost one."""
         return len(self._met) >= self._must_meet
 
     def meet(self, peer: int) -> None:
-        """A connection to a member is open, so each side has accepted the other."""
+        """Record that a connection to a peer is open, which means that each side has accepted the other."""
         if peer in self._core.journal.first_configuration.voters:
             self._met.add(peer)
 
@@ -72,10 +72,10 @@ class Elections:
 
     @property
     def _is_wanted(self) -> bool:
-        """Return whether a candidate whose log is behind this learner's has lately asked it for its vote.
+        """Return whether a candidate whose log is behind this learner's has recently requested its vote.
 
-        That candidate knows of a promotion that this member has not heard of, and cannot win. This member can win by
-        the voters of its own configuration, not counting itself (thesis 4.2.2). Otherwise no member could lead.
+        That candidate knows of a promotion that this member has not seen, and cannot win. This member can win with the
+        voters of its own configuration, not counting itself (thesis 4.2.2). Otherwise no member could be elected.
         """
         is_learner = self._core.configuration.get(self._core.member) is not None
         return is_learner and self._core.now_s() < self._wanted_until_s
@@ -89,16 +89,16 @@ class Elections:
         return core.was_member and not core.is_member and core.is_configuration_committed
 
     def told_removed(self) -> None:
-        """Another member says that this one was removed: ask for no more votes.
+        """Stop campaigning, because a peer reports that this member was removed.
 
-        This member goes on answering. A message of a leader shows that it is a member after all.
+        This member keeps responding. A message from a leader shows that it is a member after all.
         """
         self._is_told_removed = self._core.was_member
 
     def note_cluster(self) -> None:
-        """Store the cluster's number as soon as a committed configuration of that cluster contains this member.
+        """Store the cluster UID as soon as a committed configuration of that cluster contains this member.
 
-        Not sooner: after a forced recovery, a member that joins reads the log of the cluster before.
+        It must not be stored earlier: after a forced recovery, a joining member replays the previous cluster's log.
         """
         core = self._core
         if core.journal.cluster_uid or not core.configuration.cluster_uid:
@@ -120,26 +120,26 @@ class Elections:
             self._postpone(now_s)
 
     def _allow_for_disk(self) -> None:
-        """Wait long enough for the other members to store what this member has just stored.
+        """Extend the election deadline, so that the other members have time to persist their votes.
 
-        Otherwise a slow disk has no leader: each campaign would be cut off by the next one while votes are written.
+        Otherwise slow disks elect no leader: each campaign would be cut off by the next one while votes are written.
         """
         patience_s = self._core.rng.uniform(1, 2) * self._core.disk_patience_s
         self.deadline_s = max(self.deadline_s, self._core.now_s() + patience_s)
 
     @property
     def leader_heard_age_s(self) -> float:
-        """Return how long ago a message of the leader arrived; inf: none has arrived, or the connection has closed."""
+        """Return the age of the leader's last message, or inf if none has arrived or the connection has closed."""
         return self._core.now_s() - self._leader_heard_s
 
     def hears_leader(self, now_s: float) -> bool:
-        """Return whether this member leads, or heard the leader within one election time-out."""
+        """Return whether this member is the leader, or has heard from the leader within one election timeout."""
         return self._core.role_number == LEADER or now_s - self._leader_heard_s < self._core.timing.election_s
 
     def leader_disconnected(self) -> None:
-        """The leader closed the connection: ask for votes soon instead of waiting for a time-out.
+        """Campaign soon instead of waiting for the election timeout, because the leader closed the connection.
 
-        This is safe whatever the reason: members that still hear the leader refuse the pre-vote.
+        This is safe whatever the cause: members that still hear from the leader reject the pre-vote.
         """
         core, now_s = self._core, self._core.now_s()
         self._leader_heard_s = -math.inf
@@ -149,7 +149,7 @@ class Elections:
 
     # --- roles ---
     def follow(self, term: int, leader: int | None, *, vote: int | None = None) -> None:
-        """Become, or stay, a follower in `term`, of `leader` if it is known. `vote` is given with a newer term."""
+        """Become or remain a follower in `term`, of `leader` if known. `vote` is stored together with a newer term."""
         core = self._core
         was = core.role_number
         if term > core.term:
@@ -164,7 +164,7 @@ class Elections:
             self._leadership.end()
 
     def hear_leader(self, peer: int, now_s: float) -> None:
-        """A message of this term's leader arrived: follow it."""
+        """Follow the leader of this term, from which a message has arrived."""
         core = self._core
         if core.role_number == LEADER or core.leader not in (None, peer):
             raise FailStop(f"two leaders in term {core.term}: {core.leader} and {peer}")
@@ -180,7 +180,7 @@ class Elections:
 
     # --- campaign ---
     def time_out(self, now_s: float) -> None:
-        """The deadline has passed without a message of a leader: ask for votes if this member may."""
+        """Handle an election timeout: start a pre-vote or a campaign, if this member is eligible."""
         core = self._core
         if now_s - self._leader_heard_s >= core.timing.election_s:
             core.set_leader(None)
@@ -201,7 +201,7 @@ class Elections:
             core.post(peer, PreVote(core.term + 1, last, last_term))
 
     def campaign(self, now_s: float, *, transfer: bool) -> None:
-        """Begin a new term, vote for this member, and ask the other voters. `transfer`: the leader hands over."""
+        """Start a new term, vote for this member, and request votes. `transfer` marks a leadership transfer."""
         core = self._core
         self._prevotes = None
         core.set_leader(None)
@@ -224,7 +224,7 @@ class Elections:
     def _count_votes(self, now_s: float) -> None:
         core = self._core
         if core.role_number == CANDIDATE and core.is_quorum(self._votes):
-            self._wanted_until_s = -math.inf  # one leadership is enough, because it gives the voters this member's log
+            self._wanted_until_s = -math.inf  # one term as leader is enough to give the voters this member's log
             self._may_have_forgotten = False
             core.set_leader(core.member)
             core.set_role(LEADER)
@@ -232,7 +232,7 @@ class Elections:
 
     # --- messages ---
     def on_pre_vote(self, peer: int, message: PreVote, now_s: float) -> None:
-        """Say whether this member would vote for a candidate."""
+        """Respond whether this member would vote for a candidate."""
         core = self._core
         is_complete = self._is_complete(message, now_s)
         granted = message.term > core.term and not self.hears_leader(now_s) and is_complete
@@ -254,10 +254,10 @@ class Elections:
                 self.campaign(now_s, transfer=False)
 
     def on_request_vote(self, peer: int, message: RequestVote, now_s: float) -> None:
-        """Vote for a candidate, or refuse."""
+        """Grant or deny a candidate's request for a vote."""
         core = self._core
         if self.hears_leader(now_s) and not message.transfer:
-            return  # this member does not even take over the term
+            return  # leader stickiness: do not even adopt the term
         is_complete = self._is_complete(message, now_s)
         if message.term > core.term:  # one write for the term and the vote
             self.follow(message.term, None, vote=peer if is_complete else None)
@@ -284,14 +284,14 @@ class Elections:
             self._count_votes(now_s)
 
     def on_timeout_now(self, peer: int, message: TimeoutNow, now_s: float) -> None:
-        """Campaign at once, because the leader hands over to this member."""
+        """Campaign immediately, because the leader is transferring leadership to this member."""
         core = self._core
         is_from_leader = message.term == core.term and peer == core.leader and core.role_number == FOLLOWER
         if is_from_leader and self.may_campaign:
             self.campaign(now_s, transfer=True)
 
     def _is_complete(self, asked: PreVote | RequestVote, now_s: float) -> bool:
-        """Return whether a candidate's log is as complete as this member's. If not, note that this one is wanted."""
+        """Return whether a candidate's log is at least as up to date as ours. If not, see `_is_wanted`."""
         own_last, own_last_term = self._core.last_entry()
         is_complete = rules.is_up_to_date(
             last=asked.last, last_term=asked.last_term, own_last=own_last, own_last_term=own_last_term

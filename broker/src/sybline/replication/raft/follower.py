@@ -1,4 +1,4 @@
-"""Handles the leader's messages at a follower: takes entries, or an image of the state (rules 2, 3, 9, 10)."""
+"""Handles the leader's messages at a follower: appends entries and installs snapshots (rules 2, 3, 9, 10)."""
 
 import errno
 import math
@@ -17,16 +17,16 @@ from sybline.storage.journal import BadImage, Entry, Installation
 
 
 class ReceivedImage:
-    """An image that has arrived completely and is not verified yet."""
+    """A snapshot that has arrived completely and is not verified yet."""
 
     def __init__(self, peer: int, installation: Installation, last_chunk: ImageChunk) -> None:
         self.peer = peer
         self.installation = installation
         self.last_chunk = last_chunk
-        self.error: BadImage | OSError | None = None  # what `verify` found
+        self.error: BadImage | OSError | None = None  # set by `verify`
 
     def verify(self) -> None:
-        """Check and decode the whole image. This takes long."""
+        """Verify and decode the whole snapshot. This is slow, so it runs in the file thread."""
         try:
             self.installation.run_verify()
         except (BadImage, OSError) as error:
@@ -34,7 +34,7 @@ class ReceivedImage:
 
 
 class Follower:
-    """The part of a Raft node that takes entries and images from a leader."""
+    """The part of a Raft node that receives entries and snapshots from the leader."""
 
     def __init__(
         self, core: RaftCore, elections: Elections, state: ReplicatedState, awaits_commit: Callable[[], bool]
@@ -46,12 +46,12 @@ class Follower:
         self._state = state
         self._installation: Installation | None = None
         self.is_verifying = False
-        self._no_room_until_s = -math.inf  # until then no image is taken, because the disk is full
+        self._no_room_until_s = -math.inf  # no snapshot is accepted before this time, because the disk is full
         self.leader_commit = 0  # the highest index that is known to be committed; used for readiness only
 
     # --- entries ---
     def on_append(self, peer: int, message: Append, now_s: float) -> None:
-        """Take entries and the leader's commit index. The answer to entries is sent after their sync."""
+        """Handle AppendEntries. The response to new entries is sent after they are synced."""
         core = self._core
         if message.term < core.term:
             self._refuse_old_term(peer, message.round)
@@ -63,7 +63,7 @@ class Follower:
             return
         if message.entries and reply.ok:
             core.send_when_synced(peer, reply)
-        else:  # at once, because a member with a slow disk must not look silent
+        else:  # respond immediately, so that a member with a slow disk does not appear dead
             core.post(peer, structs.replace(reply, match=min(reply.match, core.journal.durable)))
 
     def _hear_leader(self, peer: int, term: int, now_s: float) -> None:
@@ -103,7 +103,7 @@ class Follower:
         return AppendReply(self._core.term, ok=False, prev=message.prev, match=0, hint=hint, round=message.round)
 
     def _cut_at_conflict(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-        """Cut the log at the first entry that differs, and return the entries that are new."""
+        """Truncate the log at the first conflicting entry, and return the entries that are new."""
         core, journal = self._core, self._core.journal
         last = journal.last
         for at, entry in enumerate(entries):
@@ -114,18 +114,18 @@ class Follower:
                 return entries[at:]
         return ()
 
-    # --- images ---
+    # --- snapshots ---
     def on_chunk(self, peer: int, message: ImageChunk, now_s: float) -> ReceivedImage | None:
-        """Take the next bytes of an image. Return the image once it is complete: verify it, then call `end_image`."""
+        """Store a snapshot chunk. Return the snapshot once it is complete; verify it, then call `end_image`."""
         core = self._core
         if message.term < core.term:
             self._refuse_old_term(peer, message.round)
             return None
         self._hear_leader(peer, message.term, now_s)
         divergence.check_snapshot(core.journal, peer, message)
-        self.leader_commit = max(self.leader_commit, message.index)  # an image has committed entries only
+        self.leader_commit = max(self.leader_commit, message.index)  # a snapshot has committed entries only
         if message.index <= core.commit_index:
-            self._drop_installation()  # the state never goes back
+            self._drop_installation()  # the state never moves backwards
             core.send_when_synced(peer, self._chunk_reply(message, 0, message.index))
             return None
         try:
@@ -142,7 +142,7 @@ class Follower:
         return ReceivedImage(peer, installation, message)
 
     def end_image(self, image: ReceivedImage) -> bool:
-        """Act on a verified image, and return whether it has replaced the state."""
+        """Install a verified snapshot, and return whether it has replaced the state."""
         self.is_verifying = False
         if isinstance(image.error, OSError):
             self._give_up_image(image.error)
@@ -164,21 +164,21 @@ class Follower:
 
     @property
     def image_progress(self) -> tuple[int, int]:
-        """Return how many bytes of an image have arrived, and its size; 0 of 0: none is being received."""
+        """Return the received and the total bytes of the incoming snapshot, or (0, 0) if there is none."""
         installation = self._installation
         return (0, 0) if installation is None else (installation.received, installation.total_bytes)
 
     @property
     def lacks_room(self) -> bool:
-        """Return whether the leader's image did not fit on the disk, as of the last try."""
+        """Return whether the last attempt to receive a snapshot failed for lack of disk space."""
         next_try_ended_s = self._no_room_until_s + self._core.timing.election_s
         return self._core.now_s() < next_try_ended_s
 
     def _give_up_image(self, error: OSError) -> None:
-        """Throw away an image that does not fit on the disk, and take none for a while.
+        """Discard a snapshot that does not fit on the disk, and accept none for a while.
 
         Raises:
-            OSError: the disk is not full, so the member must stop.
+            OSError: the error is not a full disk, so the member must stop.
         """
         if error.errno not in NO_SPACE:
             raise error
@@ -186,7 +186,7 @@ class Follower:
         self._no_room_until_s = self._core.now_s() + limits.INSTALL_RETRY_S
 
     def _installation_for(self, message: ImageChunk) -> Installation | None:
-        """Return the installation for a chunk; None: another image is being verified, or files are being removed."""
+        """Return the installation for a chunk, or None while another is being verified or files are being removed."""
         journal, installation = self._core.journal, self._installation
         if installation is not None:
             announced = (installation.image_id, installation.index, installation.total_bytes)
@@ -203,7 +203,7 @@ class Follower:
         return self._installation
 
     def _take_chunk(self, installation: Installation, message: ImageChunk) -> int:
-        """Take the next bytes and return the next offset to send; 0: the bytes are not of the announced image."""
+        """Write a chunk and return the next offset to send, or 0 if it does not belong to the announced snapshot."""
         if not self.is_verifying and message.offset == installation.received and message.data:
             try:
                 installation.write(message.offset, message.data)
@@ -213,7 +213,7 @@ class Follower:
         return installation.received
 
     def _take_over(self, installation: Installation) -> bool:
-        """Replace the state by a verified image, and return True. Return False if the log has caught up meanwhile."""
+        """Replace the state by a verified snapshot, and return True. Return False if the log has caught up meanwhile."""
         core = self._core
         if installation.index <= core.commit_index:
             self._drop_installation()

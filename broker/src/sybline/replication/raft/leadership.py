@@ -1,6 +1,6 @@
-"""The decisions of a leader: which entries are committed, which reads are current, the next leader (rules 4, 7).
+"""The leader's decisions: committing entries, confirming reads, and transferring leadership (rules 4, 7).
 
-The `Replicator` sends the log; this module counts the answers. Only voters count.
+The `Replicator` sends the log; this module counts the responses. Only voters count.
 """
 
 import math
@@ -16,8 +16,8 @@ from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.rules import Number
 from sybline.storage.journal import CONFIGURATION, NO_OP, Entry
 
-ReadDone = Callable[[int | None], None]  # the index to read at; None: this member cannot confirm that it leads
-ChangeDone = Callable[[Configuration | None], None]  # None: this member stopped leading before the change was committed
+ReadDone = Callable[[int | None], None]  # gets the read index, or None if leadership cannot be confirmed
+ChangeDone = Callable[[Configuration | None], None]  # gets None if leadership was lost before the commit
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class _PendingChange:
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """A read that waits until a majority has answered a heartbeat round that began after it (thesis 6.4)."""
+    """A read that waits until a majority has acknowledged a heartbeat round that began after it (thesis 6.4)."""
 
     round: int
     index: int
@@ -39,7 +39,7 @@ class _Read:
 
 
 class Leadership:
-    """The part of a Raft node that works while this member leads."""
+    """The part of a Raft node that is active while this member is the leader."""
 
     def __init__(self, core: RaftCore, replicator: Replicator) -> None:
         self._core = core
@@ -48,11 +48,11 @@ class Leadership:
         self._reads: list[_Read] = []
         self._no_op = 0  # index of this leadership's first entry
         self._won_s = -math.inf
-        self._transfer: tuple[int, float] | None = None  # target and deadline of a handing over
+        self._transfer: tuple[int, float] | None = None  # target and deadline of a leadership transfer
 
     # --- beginning and end ---
     def begin(self, now_s: float) -> None:
-        """Begin to lead: append the no-op of this term and send it."""
+        """Become the leader: append the no-op of this term and replicate it."""
         core = self._core
         self._replicator.begin(now_s)
         self._transfer = None
@@ -62,7 +62,7 @@ class Leadership:
         self._replicator.replicate(now_s)
 
     def end(self) -> None:
-        """Stop leading. Tell the callers that wait for a change or a read that this member cannot answer."""
+        """Step down, and fail the pending configuration change and the pending reads."""
         self._replicator.end()
         self._transfer = None
         change, self._change = self._change, None
@@ -75,23 +75,23 @@ class Leadership:
     # --- what is confirmed ---
     @property
     def is_ready(self) -> bool:
-        """Return whether this member leads and has applied its no-op."""
+        """Return whether this member is the leader and has applied its no-op."""
         return self._core.role_number == LEADER and self._core.applied_index >= self._no_op
 
     @property
     def quorum_confirmed(self) -> bool:
-        """Return whether this member leads and a majority confirmed it within one election time-out (C-5)."""
+        """Return whether a majority confirmed this member's leadership within one election timeout (C-5)."""
         return self.is_ready and self.hears_quorum(self._core.now_s(), self._core.timing.election_s)
 
     def hears_quorum(self, now_s: float, within_s: float) -> bool:
-        """Return whether a majority answered a heartbeat round that began within the last `within_s` seconds."""
+        """Return whether a majority acknowledged a heartbeat round that began within the last `within_s` seconds."""
         progress = self._replicator.progress
         heard_s = [progress[peer].heard_s for peer in self._core.voting_peers]
         return self._reached_by_majority(heard_s, now_s) > now_s - within_s
 
     @property
     def confirmed_age_s(self) -> float:
-        """Return how long ago the newest heartbeat round began that a majority has answered; inf: there was none."""
+        """Return the age of the newest heartbeat round that a majority has acknowledged, or inf if there is none."""
         now_s = self._core.now_s()
         progress = self._replicator.progress
         return -self._reached_by_majority([-progress[peer].heard_age_s(now_s) for peer in self._core.voting_peers], 0.0)
@@ -109,17 +109,17 @@ class Leadership:
     # --- changes of the members ---
     @property
     def is_settled(self) -> bool:
-        """Return whether the configuration in force and this leadership's no-op are committed."""
+        """Return whether the effective configuration and this leadership's no-op are committed."""
         return self._core.is_configuration_committed and self._core.commit_index >= self._no_op
 
     @property
     def has_heard_all(self) -> bool:
-        """Return whether all followers have reported how much of the log they have, or had enough time for it."""
+        """Return whether all followers have reported their match index, or have had enough time to do so."""
         had_time = self._core.now_s() - self._won_s >= self._core.timing.election_s
         return had_time or all(self._replicator.progress[peer].match for peer in self._core.others)
 
     def append_configuration(self, configuration: Configuration, done: ChangeDone) -> None:
-        """Append a configuration, which is in force at once. `done` is called when it is committed."""
+        """Append a configuration, which takes effect immediately. `done` is called when it is committed."""
         self.answer_change()  # the last one is committed, but its tick may not have come yet
         core = self._core
         index = core.journal.last + 1
@@ -128,7 +128,7 @@ class Leadership:
         self._replicator.follow_members()
 
     def answer_change(self) -> None:
-        """Tell the caller of a change that it is committed, if it is."""
+        """Notify the caller of the pending configuration change, if it is committed."""
         change = self._change
         if change is not None and self._core.commit_index >= change.index:
             self._change = None
@@ -136,7 +136,7 @@ class Leadership:
 
     # --- committing ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> None:
-        """Take a follower's answer to entries. The next `advance` counts it."""
+        """Record a follower's response to an append. The next `advance` counts it."""
         if self._replicator.on_append_reply(peer, message, now_s):
             self._push_transfer(peer)
 
@@ -159,12 +159,12 @@ class Leadership:
         return True
 
     def has_work(self) -> bool:
-        """Return whether a tick would commit, answer a read, or send entries now."""
+        """Return whether a tick would commit, complete a read, or send entries now."""
         return bool(self._reads) or self._durable_index() > self._core.commit_index or self._replicator.has_work()
 
     # --- reads ---
     def read_index(self, done: ReadDone) -> None:
-        """Call `done(index)` once a read of the state at `index` is linearizable, `done(None)` if this cannot be."""
+        """Call `done(index)` once a read at `index` is linearizable, or `done(None)` if that cannot be confirmed."""
         if not self.is_ready:
             done(None)
             return
@@ -173,7 +173,7 @@ class Leadership:
         self._reads.append(_Read(self._replicator.round + 1, self._core.commit_index, done))
 
     def serve_reads(self) -> None:
-        """Answer the reads whose heartbeat round a majority has answered."""
+        """Complete the reads whose heartbeat round a majority has acknowledged."""
         progress = self._replicator.progress
         while self._reads:
             read = self._reads[0]
@@ -184,14 +184,14 @@ class Leadership:
             self._reads.pop(0)
             read.done(read.index)
 
-    # --- handing over ---
+    # --- leadership transfer ---
     @property
     def is_transferring(self) -> bool:
-        """Return whether this leader is handing over. It appends no proposals meanwhile."""
+        """Return whether a leadership transfer is in progress. No proposals are appended meanwhile."""
         return self._transfer is not None
 
     def begin_transfer(self, target: int | None) -> bool:
-        """Begin to hand over to `target`, or to the voter that has most of the log; False: not possible now."""
+        """Start a transfer to `target`, or to the most up-to-date voter. Return False if that is not possible now."""
         core, peers = self._core, self._core.voting_peers
         if core.role_number != LEADER or self._transfer is not None or not peers:
             return False
@@ -204,12 +204,12 @@ class Leadership:
         return True
 
     def end_late_transfer(self, now_s: float) -> None:
-        """Take proposals again if the target has not taken over in time."""
+        """Abort a transfer that has timed out, and accept proposals again."""
         if self._transfer is not None and now_s > self._transfer[1]:
             self._transfer = None
 
     def _push_transfer(self, peer: int) -> None:
-        """Tell the target to campaign once it has the whole log."""
+        """Send TimeoutNow to the target once it has the whole log."""
         is_target = self._transfer is not None and self._transfer[0] == peer
         if is_target and self._replicator.progress[peer].match == self._core.journal.last:
             self._core.post(peer, TimeoutNow(self._core.term))

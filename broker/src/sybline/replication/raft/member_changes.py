@@ -1,4 +1,4 @@
-"""Which changes of the members a leader makes: one at a time, through the log (thesis 4.1 to 4.4).
+"""Membership changes on the leader: one at a time, through the log (thesis 4.1 to 4.4).
 
 The rules are in docs/internals/membership.md. `membership/configuration.py` applies a change to a configuration, and
 `membership/quorums.py` decides whether enough voters are healthy for it.
@@ -28,12 +28,12 @@ CLUSTER_UID_BITS = 63
 
 
 def draw_cluster_uid(rng: Random) -> int:
-    """Return a random number for a new cluster; never 0."""
+    """Return a random UID for a new cluster. It is never 0."""
     return rng.getrandbits(CLUSTER_UID_BITS) | 1
 
 
 class MemberChanges:
-    """The part of a Raft node that judges changes of the members while this member leads."""
+    """The part of a Raft node that validates and appends membership changes while this member is the leader."""
 
     def __init__(self, core: RaftCore, replicator: Replicator, leadership: Leadership) -> None:
         self._core = core
@@ -81,13 +81,13 @@ class MemberChanges:
             quorums.check_quorum(after, self._fit_members())
 
     def _condition(self, peer: int) -> tuple[int, float]:
-        """Return how many entries a follower lacks, and how many seconds ago it was heard; inf: not yet."""
+        """Return a follower's lag in entries, and the seconds since it last responded (inf if it has not yet)."""
         progress = self._replicator.progress[peer]
         heard_age_s = progress.heard_age_s(self._core.now_s()) if progress.match else math.inf
         return self._core.journal.last - progress.match, heard_age_s
 
     def _fit_members(self) -> set[int]:
-        """Return the members that hear this leader and lack little of its log."""
+        """Return the healthy members: those that respond to this leader and have little lag."""
         core, heard_s = self._core, self._core.timing.election_s
         fit = {core.member} if core.own_lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX else set()
         for peer in self._replicator.progress:
@@ -97,9 +97,9 @@ class MemberChanges:
         return fit
 
     def form_cluster(self) -> None:
-        """Give a new cluster its number once every voter has entries on disk.
+        """Assign the UID of a new cluster once every voter has entries on disk.
 
-        From then on a first member with an empty disk has lost its disk.
+        From then on, a bootstrap member with an empty disk is known to have lost its disk.
         """
         core = self._core
         if core.configuration.cluster_uid or not self._may_begin:

@@ -1,7 +1,7 @@
-"""The messages between members and their bytes on the wire.
+"""The messages between members, and their wire format.
 
 Decoding is strict: every length and number is checked. The indexes of entries follow from `prev`, so a frame cannot
-contain a gap. All numbers are little endian. Member ids do not travel, because each connection belongs to one peer.
+contain a gap. All numbers are little endian. Member ids are not sent, because each connection belongs to one peer.
 Nothing is unpickled.
 """
 
@@ -29,16 +29,16 @@ class PreVote(Struct, frozen=True):
 
 
 class PreVoteReply(Struct, frozen=True):
-    term: int  # of the question
+    term: int  # copied from the request
     granted: bool
-    current: int  # the term the answering member is in
+    current: int  # the responder's current term
 
 
 class RequestVote(Struct, frozen=True):
     term: int
     last: int
     last_term: int
-    transfer: bool  # the leader hands over to the sender: the receiver votes although it hears the leader
+    transfer: bool  # a leadership transfer: the receiver votes even though it hears from the leader
 
 
 class VoteReply(Struct, frozen=True):
@@ -53,19 +53,19 @@ class Append(Struct, frozen=True):
     commit: int
     round: int  # heartbeat round, for read index
     entries: tuple[Entry, ...]
-    is_silent: bool = False  # news of the commit index alone: only a refusal is answered
+    is_silent: bool = False  # only updates the commit index; the follower responds only to reject it
 
 
 class AppendReply(Struct, frozen=True):
     term: int
     ok: bool
-    prev: int  # of the message that is answered
-    match: int  # ok: what that message verified, durable here
-    hint: int  # not ok: where to probe next; ok: 0, or NEWS_CAN_WAIT
+    prev: int  # copied from the request
+    match: int  # if ok: the last index that the request verified and that is durable here
+    hint: int  # if rejected: where to probe next; if ok: 0 or NEWS_CAN_WAIT
     round: int
 
 
-# No caller at the answering member waits for a commit. Members of the first release never say so.
+# No caller at the responding member waits for a commit. Members of release 0.1.0 never send this hint.
 NEWS_CAN_WAIT: Final = 1
 
 
@@ -85,19 +85,19 @@ class ImageReply(Struct, frozen=True):
     index: int
     image_id: int
     offset: int  # next byte wanted
-    match: int  # above 0: the receiver's log agrees with the leader's up to here
+    match: int  # if above 0, the receiver's log matches the leader's up to this index
     round: int
-    pause_ms: int = 0  # above 0: the receiver has no room for the image now
+    pause_ms: int = 0  # if above 0, the receiver has no disk space for the snapshot now
 
 
 class TimeoutNow(Struct, frozen=True):
-    """The leader hands over: the receiver campaigns at once."""
+    """Transfers leadership: the receiver campaigns immediately."""
 
     term: int
 
 
 class Propose(Struct, frozen=True):
-    """A command of the sender's callers, to be appended by the leader."""
+    """A command that a follower forwards to the leader."""
 
     payload: bytes
 
@@ -105,8 +105,8 @@ class Propose(Struct, frozen=True):
 class Obstacle(IntEnum):
     """Why a leader definitely does not append a command. Older members treat all but the first as TOO_MANY."""
 
-    NOT_LEADING = 0  # or it takes no commands now: try again soon
-    TOO_MANY = 1  # too many commands wait already
+    NOT_LEADING = 0  # or it accepts no commands right now; retry soon
+    TOO_MANY = 1  # too many commands are pending
     DISK_FULL = 2
     UNKNOWN_COMMAND = 3  # the leader runs an earlier version, which does not know the command
 
@@ -125,7 +125,7 @@ class ReadIndexRequest(Struct, frozen=True):
 
 
 class LeaderCall(Struct, frozen=True):
-    """A question about the membership, for the leader (`calls/administration.py`)."""
+    """A membership request to the leader (`calls/administration.py`)."""
 
     request: int
     body: bytes
@@ -138,12 +138,12 @@ class LeaderAnswer(Struct, frozen=True):
 
 class ReadIndexReply(Struct, frozen=True):
     request: int
-    index: int  # 0: not confirmed as leader
+    index: int  # 0 if the leadership was not confirmed
     answer: bytes
 
 
 class ShortageReport(Struct, frozen=True):
-    """The resources that the sender is short of (Z-5)."""
+    """The sender's active resource alarms (Z-5)."""
 
     disk: bool
     memory: bool
@@ -160,7 +160,7 @@ Message: TypeAlias = RaftMessage | ClientMessage
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
 _ENTRY = struct.Struct("<IBQ")  # payload length, kind, term
-# The checksum of the rest of a chunk. Only a damaged chunk is sent again, not the whole image.
+# The checksum of the rest of a chunk. Only a damaged chunk is sent again, not the whole snapshot.
 _CRC = struct.Struct("<I")
 _CHUNK = struct.Struct("<QQQQQQQ")
 _READ = struct.Struct("<Q")

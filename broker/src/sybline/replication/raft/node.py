@@ -1,7 +1,7 @@
-"""One member of a Raft group: pysyncobj's object with parts of our own (ADR-0001), driven by ticks and messages.
+"""One member of a Raft group: pysyncobj's object with our own parts (ADR-0001), driven by ticks and messages.
 
-`RaftNode` puts the parts together. It owns the order of work in a tick, proposals, and applying. One thread, the
-loop's, owns a node. A broken invariant or a storage error is a `FailStop`.
+`RaftNode` assembles the parts. It owns the order of work in a tick, proposals, and applying. A node belongs to the
+event loop's thread. A broken invariant or a storage error is a `FailStop`.
 """
 
 import math
@@ -41,7 +41,7 @@ from sybline.replication.raft.upkeep import Upkeep
 from sybline.storage.journal import COMMAND, Entry, Journal
 from sybline.storage.threads import Worker
 
-# After so much applying the loop turns: a long replay must not stop heartbeats.
+# A tick yields to the event loop after this much applying, so that a long replay does not stop heartbeats.
 APPLY_ENTRIES_PER_TICK = 2_000
 APPLY_BYTES_PER_TICK = 4 * limits.MIB
 APPLY_S_PER_TICK = 0.05
@@ -55,7 +55,7 @@ class PeerProgress:
     match_index: int
     heard_age_s: float
     image_sent_bytes: int
-    image_bytes: int  # 0: no image is being sent to it
+    image_bytes: int  # 0 if no snapshot is being sent to it
 
 
 class RaftNode(RaftCore):
@@ -81,11 +81,14 @@ class RaftNode(RaftCore):
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Open at the journal's checkpoint; the rest of the log is applied as it is found to be committed.
+        """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
 
-        `gather_s`, `work_s`: see `Gathering`; without `work_s`, the processor never rests. `before_append`, which is
-        `Engine._take_companions`, is called when the queued proposals are about to be appended. What it proposes is
-        appended with them. `awaits_commit` returns whether a caller at this member waits for entries to be committed.
+        Args:
+            gather_s: The longest linger time of `Gathering`.
+            work_s: Returns the event loop's busy time. If None, the loop counts as always busy.
+            before_append: Called just before the queued proposals are appended (`Engine._take_companions`). Commands
+                that it proposes join the same batch.
+            awaits_commit: Returns whether a caller at this member waits for entries to be committed.
         """
         super().__init__(
             member=member,
@@ -140,7 +143,7 @@ class RaftNode(RaftCore):
         return max(0.0, min(due_s, self.gathering.due_s) - self.now_s())
 
     def receive(self, peer: int, message: RaftMessage) -> bool:
-        """Take one message and return whether a tick must follow; a tick too many does no harm."""
+        """Handle one message, and return whether a tick must follow. An extra tick is harmless."""
         commit, is_tick_planned = self.commit_index, self.replicator.news_due_s < math.inf
         try:
             self.deliver(peer, message)
@@ -161,7 +164,7 @@ class RaftNode(RaftCore):
         return self._told_leader == (leader, self.term) and self._told_membership == self._membership()
 
     def has_work(self) -> bool:
-        """Return whether a tick would do something now; after many syncs and answers it would not."""
+        """Return whether a tick would do anything now. After many syncs and responses it would not."""
         if self.can_sync or self.applied_index < self.commit_index:
             return True
         return self.role_number == LEADER and self.leadership.has_work()
@@ -185,7 +188,7 @@ class RaftNode(RaftCore):
         elif now_s >= self.elections.deadline_s:
             self.elections.time_out(now_s)
         if self.role_number == LEADER:
-            # First: the next entries carry the new commit index, and proposals gather no longer after a commit.
+            # Commit first: the next entries then carry the new commit index, and a commit ends lingering.
             self.leadership.advance()
         self._append_proposals(now_s)
         if self.role_number == LEADER:
@@ -197,20 +200,20 @@ class RaftNode(RaftCore):
         self._apply()
         self.leadership.serve_reads()
         self.checkpointing.begin_if_due()
-        if not self.follower.is_verifying:  # otherwise an image is about to replace all files
+        if not self.follower.is_verifying:  # otherwise a snapshot is about to replace all files
             self.upkeep.step()
         self._tell_leader()
         self._tell_membership()
 
     def _check_leadership(self, now_s: float) -> None:
-        """Step down without answers from a majority; give up a transfer that takes too long."""
+        """Step down if no majority responds, and abort a leadership transfer that has timed out."""
         if self.leadership.hears_quorum(now_s, self.timing.election_max_s + self.disk_patience_s):
             self.leadership.end_late_transfer(now_s)
         else:
             self.elections.follow(self.term, None)
 
     def _follow_changes(self) -> None:
-        """After a commit, answer a change, note the cluster's number, form the cluster, or step down."""
+        """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
         self.leadership.answer_change()
         self.elections.note_cluster()
         if self.role_number == LEADER:
@@ -219,7 +222,7 @@ class RaftNode(RaftCore):
                 self.elections.follow(self.term, None)
 
     def on_message(self, peer: int, message: RaftMessage) -> None:
-        """Give a message to the part that handles it."""
+        """Dispatch a message to the part that handles it."""
         if not self.elections.takes_part:
             return
         now_s = self.now_s()
@@ -227,7 +230,7 @@ class RaftNode(RaftCore):
             case Append():
                 self.follower.on_append(peer, message, now_s)
                 if message.entries:
-                    self.flush()  # the leader waits for the answer, and for nothing else that a tick does
+                    self.flush()  # the leader waits for this response, and for nothing else that a tick does
             case AppendReply() | ImageReply() if message.term > self.term:
                 self.elections.follow(message.term, None)
             case AppendReply():
@@ -252,9 +255,9 @@ class RaftNode(RaftCore):
                 self.elections.on_timeout_now(peer, message, now_s)
 
     def _answer_callers(self, now_s: float) -> None:
-        """After a commit, let callers have their answers before everything else that a tick does.
+        """After a commit, reply to the callers before the rest of the tick.
 
-        This is not for a leader at which commands wait, because these have to leave first.
+        A leader with pending proposals skips this, because they must be flushed first.
         """
         if self.replicator.has_work():
             self.replicator.replicate(now_s)  # callers at followers wait, too
@@ -262,7 +265,7 @@ class RaftNode(RaftCore):
         self._apply()
 
     def _end_image(self, image: ReceivedImage) -> None:
-        """Go on from a verified image."""
+        """Install a verified snapshot, and continue from it."""
         if self.follower.end_image(image):
             self.checkpointing.reset()
             self.upkeep.reset()
@@ -273,8 +276,9 @@ class RaftNode(RaftCore):
     def propose(self, payload: bytes, refused: Callable[[Obstacle], None]) -> None:
         """Append a command with the next tick; `refused` is called if, and only if, it is definitely not appended.
 
-        A leader that hears no quorum refuses before it steps down, because the entry might be lost or not. Before the
-        cluster has formed nothing is taken, because the loss of a disk would not be noticed yet (ADR-0005).
+        A leader that has lost contact with its quorum rejects proposals even before it steps down, because their
+        outcome would be unknown. Nothing is accepted before the cluster has formed, because the loss of a disk would
+        not be detected yet (ADR-0005).
         """
         leadership, journal = self.leadership, self.journal
         if not (leadership.quorum_confirmed and journal.cluster_uid) or leadership.is_transferring:
@@ -289,7 +293,7 @@ class RaftNode(RaftCore):
 
     @property
     def is_gathering(self) -> bool:
-        """Return whether a tick is planned that appends the queued proposals. Otherwise one must follow a proposal."""
+        """Return whether a tick is scheduled to append the queued proposals. If not, one must follow a proposal."""
         return self.gathering.is_on
 
     @property
@@ -298,12 +302,12 @@ class RaftNode(RaftCore):
         return max(0, self.journal.last - self.commit_index)
 
     def _append_proposals(self, now_s: float) -> None:
-        """Append all queued proposals in one piece, unless they gather; refuse them if this member may not append."""
+        """Append all queued proposals as one batch, unless they linger. Reject them if this member may not append."""
         may_append = self.role_number == LEADER and not self.leadership.is_transferring
         under_way = self._uncommitted
         if may_append and self.gathering.goes_on(now_s, under_way=under_way):
             return
-        expected = self.gathering.waiting  # without those that are added now, which never come by themselves
+        expected = self.gathering.waiting  # excludes piggybacked commands, which never arrive on their own
         if may_append:
             self._before_append()
         self.gathering.end()
@@ -321,7 +325,7 @@ class RaftNode(RaftCore):
 
     # --- applying ---
     def _apply(self) -> None:
-        """Apply committed entries, so many that the loop still turns in time."""
+        """Apply committed entries, up to the limits for one tick."""
         last = min(self.commit_index, self.applied_index + APPLY_ENTRIES_PER_TICK)
         if self.applied_index >= last:
             return
@@ -338,9 +342,9 @@ class RaftNode(RaftCore):
         self.checkpointing.applied(applied_bytes, took_s)
         self._listener.applied(self.applied_index)
 
-    # --- news for the listener ---
+    # --- listener notifications ---
     def _tell_leader(self) -> None:
-        """Tell the listener when the leader that takes proposals has changed."""
+        """Notify the listener if the leader that accepts proposals has changed."""
         leader = self.leader
         if leader == self.member and not self.is_ready_leader:
             leader = None
@@ -350,7 +354,7 @@ class RaftNode(RaftCore):
             self._listener.leader_changed(leader, self.term)
 
     def _tell_membership(self) -> None:
-        """Tell the listener when the membership has changed."""
+        """Notify the listener if the membership has changed."""
         known = self._membership()
         if known != self._told_membership:
             self._told_membership = known
@@ -361,28 +365,28 @@ class RaftNode(RaftCore):
 
     # --- for the members' callers: reads, changes, leadership ---
     def read_index(self, done: ReadDone) -> None:
-        """Call `done(index)` once a read of the state at `index` is linearizable, `done(None)` if this cannot be."""
+        """Call `done(index)` once a read at `index` is linearizable, or `done(None)` if that cannot be confirmed."""
         self.leadership.read_index(done)
 
     def caller_came(self, peer: int) -> None:
-        """A caller at another member waits for a commit."""
+        """Record that a caller at a follower waits for a commit."""
         self.replicator.caller_came(peer)
 
     def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, done: ChangeDone
     ) -> None:
-        """Make a change of the members; see `MemberChanges.make`."""
+        """Change the membership; see `MemberChanges.make`."""
         self.changes.make(change, expected_version=expected_version, force=force, done=done)
 
     def transfer_leadership(self, target: int | None = None) -> bool:
-        """Refuse new proposals, bring the target up to date and tell it to campaign; False: not possible now.
+        """Reject new proposals, bring the target up to date, and make it campaign.
 
-        The leader gives up after one election time-out if the target does not take over.
+        Return False if that is not possible now. The leader aborts the transfer after one election timeout.
         """
         return self.leadership.begin_transfer(target)
 
     def told_removed(self) -> None:
-        """Another member says that this one was removed."""
+        """Record a peer's report that this member was removed."""
         self.elections.told_removed()
 
     # --- view ---
@@ -393,24 +397,24 @@ class RaftNode(RaftCore):
 
     @property
     def is_ready_leader(self) -> bool:
-        """Return whether this member leads and has applied its no-op."""
+        """Return whether this member is the leader and has applied its no-op."""
         return self.leadership.is_ready
 
     @property
     def quorum_confirmed(self) -> bool:
-        """Return whether this member leads and a majority confirmed it within one election time-out (C-5)."""
+        """Return whether a majority confirmed this member's leadership within one election timeout (C-5)."""
         return self.leadership.quorum_confirmed
 
     @property
     def ready(self) -> bool:
-        """Return whether this member serves: it leads, or has applied all entries that its leader has committed."""
+        """Return whether this member is a ready leader, or has applied all that its leader has committed."""
         if self.role_number == LEADER:
             return self.is_ready_leader
         return self.leader is not None and not self.is_removed and self.applied_index >= self.follower.leader_commit
 
     @property
     def is_transferring(self) -> bool:
-        """Return whether this leader is handing over."""
+        """Return whether a leadership transfer is in progress."""
         return self.leadership.is_transferring
 
     @property
@@ -420,24 +424,24 @@ class RaftNode(RaftCore):
 
     @property
     def leaving(self) -> frozenset[int]:
-        """Return the removed members that this leader still sends the news of their removal."""
+        """Return the removed members that this leader is still notifying of their removal."""
         return self.replicator.leaving
 
     @property
     def view_age_s(self) -> float:
-        """Return how long ago this member's knowledge of the leadership was certainly true; inf: it never was."""
+        """Return how long ago this member's view of the leadership was last confirmed, or inf if it never was."""
         if self.role_number == LEADER:
             return self.leadership.confirmed_age_s
         return self.elections.leader_heard_age_s
 
     @property
     def image_progress(self) -> tuple[int, int]:
-        """Return how many bytes of an image have arrived, and its size; 0 of 0: none is being received."""
+        """Return the received and the total bytes of the incoming snapshot, or (0, 0) if there is none."""
         return self.follower.image_progress
 
     @property
     def lacks_room(self) -> bool:
-        """Return whether the leader's image did not fit on the disk, as of the last try."""
+        """Return whether the last attempt to receive a snapshot failed for lack of disk space."""
         return self.follower.lacks_room
 
     def peers(self) -> tuple[PeerProgress, ...]:

@@ -39,10 +39,10 @@ ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
 
 
 def check_library(version: str, source: bytes) -> None:
-    """Refuse a pysyncobj whose private names have not been checked.
+    """Reject a pysyncobj whose private names have not been checked.
 
     Raises:
-        ImportError: another version or another text.
+        ImportError: the version or the source differs from the checked one.
     """
     digest = hashlib.sha256(source).hexdigest()
     if (version, digest) != (CHECKED_VERSION, CHECKED_SHA256):
@@ -84,7 +84,7 @@ class _Port(Transport):
         """Members change through the log, never through here."""
 
     def dropNode(self, node: Node) -> None:
-        """As addNode."""
+        """Do nothing; see `addNode`."""
 
     def destroy(self) -> None:
         """Connections are the transport's, not the library's."""
@@ -176,7 +176,7 @@ class LibraryNode(SyncObj):
         """Do what is due. `RaftNode` overrides this."""
 
     def election_timeout_s(self) -> float:
-        """Return the next randomised election time-out. `RaftCore` overrides this."""
+        """Return the next randomised election timeout. `RaftCore` overrides this."""
         return 1.0
 
     def deliver(self, peer: int, message: RaftMessage) -> None:
@@ -206,7 +206,7 @@ class LibraryNode(SyncObj):
         return None if node is None else int(node.id)
 
     def set_term(self, term: int, vote: int | None) -> None:
-        """Store term and vote durably, then take them over."""
+        """Persist term and vote, then adopt them."""
         self._SyncObj__setCurrentTerm(term, vote)
 
     def set_role(self, role: int) -> None:

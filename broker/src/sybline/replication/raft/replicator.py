@@ -1,8 +1,8 @@
-"""Sends the leader's log to each follower: entries or an image, heartbeats, the commit index (rules 3 and 8).
+"""Replicates the leader's log to each follower: entries, snapshots, heartbeats, commit index (rules 3 and 8).
 
-Each follower has a `Progress`: what it has on disk, and what is in flight to it. All members of the configuration in
-force are followers, learners too. A removed member goes on as a follower until it knows of its removal, for
-`limits.TELL_REMOVED_S` at most.
+Each follower has a `Progress`: what it has on disk, and what is in flight to it. All members of the effective
+configuration are followers, including learners. A removed member remains a follower until it has learned of its
+removal, for at most `limits.TELL_REMOVED_S`.
 """
 
 import math
@@ -22,8 +22,8 @@ from sybline.storage.journal import Entry
 
 log = structlog.get_logger(__name__)
 
-# Reads can begin a great many heartbeat rounds. The leader remembers the time of only so many in one election time-out,
-# but for several time-outs, because answers may take that long.
+# Reads can start very many heartbeat rounds. The leader records the start time of only this many per election timeout,
+# but keeps them for several timeouts, because responses may take that long.
 ROUNDS_PER_TIMEOUT = 16
 ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
 
@@ -31,9 +31,9 @@ ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
 class Mode(Enum):
     """How the leader sends to a follower (rule 8)."""
 
-    PROBE = "probe"  # one message in flight, only its answer counts
+    PROBE = "probe"  # one message in flight, and only its response counts
     REPLICATE = "replicate"  # a window of messages in flight
-    INSTALL = "install"  # an image, one chunk in flight
+    INSTALL = "install"  # a snapshot, one chunk in flight
 
 
 class Progress:
@@ -63,32 +63,32 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.mode = Mode.PROBE
-        self.due_s = 0.0  # when the next message is sent in any case
-        self.sent_s = now_s  # when the oldest unanswered message left
-        self.answered_s = now_s  # when match rose last
-        self.heard_s = now_s  # when the newest answered heartbeat round began
-        self.round = 0  # newest heartbeat round answered
+        self.due_s = 0.0  # when the next message is sent at the latest
+        self.sent_s = now_s  # when the oldest unacknowledged message was sent
+        self.answered_s = now_s  # when `match` last advanced
+        self.heard_s = now_s  # when the newest acknowledged heartbeat round began
+        self.round = 0  # newest acknowledged heartbeat round
         self.commit_told = 0
-        self.news_can_wait = False  # no caller at that member waits for a commit, as of its last answer
+        self.news_can_wait = False  # no caller at that member waits for a commit, as of its last response
         self.image: Image | None = None
         self.offset = 0
-        self.paused_until_s = 0.0  # no image data until then
+        self.paused_until_s = 0.0  # no snapshot data until then
         self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
         self.in_flight_bytes = 0
         self.large_until_s = 0.0  # a large entry may be on its way until then
-        self.is_reported = False  # the log says that this follower claims entries that the leader does not have
+        self.is_reported = False  # whether `follower_diverged` was already logged for this follower
 
     @property
     def has_room(self) -> bool:
-        """Return whether another message may leave in REPLICATE mode."""
+        """Return whether the window has room for another message in REPLICATE mode."""
         return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < limits.WINDOW_BYTES_MAX
 
     def heard_age_s(self, now_s: float) -> float:
-        """Return how long ago the newest answered heartbeat round began; inf: it has not answered this leader yet."""
+        """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
         return now_s - self.heard_s if self.round else math.inf
 
     def awaits_news(self, commit: int) -> bool:
-        """Return whether it must hear at once that the log is committed up to `commit`."""
+        """Return whether the follower must be notified immediately that the log is committed up to `commit`."""
         return self.commit_told < commit and not self.news_can_wait
 
     @property
@@ -97,12 +97,12 @@ class Progress:
 
     @property
     def image_bytes(self) -> int:
-        """Return the size of the image that is being sent; 0: none is."""
+        """Return the size of the snapshot that is being sent, or 0 if there is none."""
         return 0 if self.image is None else self.image.total_bytes
 
     @property
     def image_sent_bytes(self) -> int:
-        """Return how many bytes of that image the follower has."""
+        """Return how many bytes of that snapshot the follower has."""
         return 0 if self.image is None else self.offset
 
     def sent(self, last: int, size_bytes: int, now_s: float) -> None:
@@ -122,7 +122,7 @@ class Progress:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
     def sent_large(self, size_bytes: int, now_s: float) -> None:
-        """Note when a large entry can have arrived. Copies that are sent too soon would fill the connection."""
+        """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
         self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
 
     def probe(self, now_s: float, *, at: int | None = None) -> None:
@@ -144,14 +144,14 @@ class Progress:
         self.in_flight_bytes = 0
 
     def install(self, image: Image, now_s: float) -> None:
-        """Send an image from its beginning."""
+        """Send a snapshot from its beginning."""
         self.mode = Mode.INSTALL
         self.image = image
         self.offset = 0
         self.due_s = now_s
 
     def close_image(self) -> None:
-        """Unpin the image's files."""
+        """Unpin the snapshot's files."""
         if self.image is not None:
             self.image.close()
             self.image = None
@@ -163,24 +163,24 @@ class _Farewell:
 
     index: int  # of the entry that removes it
     until_s: float
-    # An answer to this heartbeat round shows that it knows of the commit; None: that was not sent yet.
+    # A response to this heartbeat round proves that it knows of the commit. None until the commit was sent.
     round: int | None = None
 
 
 class Replicator:
-    """Sends the log to the followers. It does nothing while another member leads."""
+    """Sends the log to the followers. It does nothing unless this member is the leader."""
 
     def __init__(self, core: RaftCore) -> None:
         self._core = core
-        self.progress: dict[int, Progress] = {}  # of each follower; empty while another member leads
+        self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
         self._farewells: dict[int, _Farewell] = {}
         self.round = 0  # the newest heartbeat round
         self._round_began_s: deque[tuple[int, float]] = deque(maxlen=ROUNDS_REMEMBERED)
         self.heartbeat_due_s = 0.0
         self.wants_round = False  # a read waits for a new heartbeat round
-        self.news_due_s = math.inf  # when followers that can wait hear of the last commit
-        self._has_news = False  # a follower that can wait has not heard of the last commit
+        self.news_due_s = math.inf  # when the deferred commit notifications are due
+        self._has_news = False  # whether a commit notification is deferred for any follower
 
     def begin(self, now_s: float) -> None:
         """Begin with a probe of each follower. The next `replicate` begins a heartbeat round."""
@@ -189,7 +189,7 @@ class Replicator:
         self.heartbeat_due_s = now_s
 
     def end(self) -> None:
-        """Send nothing more."""
+        """Stop replicating."""
         for progress in self.progress.values():
             progress.close_image()
         self.progress = {}
@@ -210,11 +210,11 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.heard_s = -math.inf
-            if progress.match or progress.image is not None:  # an open image keeps old files on the disk
+            if progress.match or progress.image is not None:  # an open snapshot keeps old files on the disk
                 progress.probe(self._core.now_s())
 
     def caller_came(self, peer: int) -> None:
-        """A caller at this follower waits for a commit from now on."""
+        """Record that a caller at this follower now waits for a commit."""
         progress = self.progress.get(peer)
         if progress is not None:
             progress.news_can_wait = False
@@ -226,23 +226,23 @@ class Replicator:
         return frozenset(self._farewells)
 
     def follow_members(self) -> None:
-        """Send the log to the members of the configuration in force, and to removed members for a while."""
+        """Send the log to the members of the effective configuration, and to removed members for a while."""
         core = self._core
         now_s, others = core.now_s(), frozenset(core.others)
         for peer in others - self.progress.keys():
             progress = self.progress[peer] = Progress(core.journal.last + 1, now_s)
-            progress.heard_s = -math.inf  # it has never answered
+            progress.heard_s = -math.inf  # it has never responded
         for peer in others & self._farewells.keys():
             del self._farewells[peer]  # it was added again
         for peer in self.progress.keys() - others - self._farewells.keys():
             self._farewells[peer] = _Farewell(core.configuration_index, now_s + limits.TELL_REMOVED_S)
 
     def _end_farewells(self, now_s: float) -> None:
-        """Send nothing more to removed members that know of their removal, or whose time is over."""
+        """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
         for peer, farewell in list(self._farewells.items()):
             progress = self.progress[peer]
             if farewell.round is None and progress.commit_told >= farewell.index:
-                # Messages arrive in order: an answer to the next round shows that the commit has arrived.
+                # Messages arrive in order, so a response to the next round proves that the commit has arrived.
                 farewell.round = self.round + 1
             is_told = farewell.round is not None and (
                 progress.match >= farewell.index and progress.round >= farewell.round
@@ -301,10 +301,10 @@ class Replicator:
             self._send_append(peer, progress, (), commit=commit)
 
     def _feed_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
-        """Send the entries that fit into the window, and the news of a commit if that is due.
+        """Send the entries that fit into the window, and a commit notification if one is due.
 
-        Appends carry the old commit index until the news is due. So a follower without callers applies many entries at
-        a time, which costs it less.
+        Appends carry the old commit index until the notification is due. A follower without callers therefore applies
+        many entries at a time, which is cheaper.
         """
         commit, last = self._core.commit_index, self._core.journal.last
         is_due = is_round or not progress.news_can_wait or now_s >= self.news_due_s
@@ -341,7 +341,7 @@ class Replicator:
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
     def _send_chunk(self, peer: int, progress: Progress, now_s: float, *, is_heartbeat: bool = False) -> None:
-        """Send the next bytes of the image; no bytes as a heartbeat, or to a follower that has no room for them."""
+        """Send the next snapshot chunk. It is empty as a heartbeat, and for a follower without disk space."""
         image = progress.image
         assert image is not None
         size = min(limits.INSTALL_CHUNK_BYTES, image.total_bytes - progress.offset)
@@ -361,7 +361,7 @@ class Replicator:
         self._core.post(peer, chunk)
 
     def has_work(self) -> bool:
-        """Return whether `replicate` would send entries, or the news of a commit that a follower awaits, now."""
+        """Return whether `replicate` would now send entries, or a commit notification that a follower waits for."""
         last, commit = self._core.journal.last, self._core.commit_index
         for peer, progress in self.progress.items():
             if peer in self._connected and (
@@ -371,7 +371,7 @@ class Replicator:
         return False
 
     def feeds_before(self, index: int) -> bool:
-        """Return whether a follower that answers still lacks entries before `index`, or is being sent an image."""
+        """Return whether a responsive follower still lacks entries before `index`, or is receiving a snapshot."""
         now_s = self._core.now_s()
         return any(
             now_s - progress.heard_s < limits.FED_HEARD_S_MAX
@@ -380,7 +380,7 @@ class Replicator:
             for progress in self.progress.values()
         )
 
-    # --- answers; `RaftNode.on_message` handles answers of a newer term ---
+    # --- responses; `RaftNode.on_message` handles those of a newer term ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> bool:
         """Note what a follower has on disk, and what to send next. Return whether it accepted the entries."""
         progress = self._answering(peer, message.term, message.round, message.match)
@@ -392,7 +392,7 @@ class Replicator:
             progress.news_can_wait = message.hint == NEWS_CAN_WAIT
             if progress.mode is Mode.INSTALL and progress.match + 1 >= journal.first:
                 progress.probe(now_s)
-            # An answer that confirms no new entries opens no window.
+            # A response that confirms no new entries does not open the window.
             if progress.mode is Mode.PROBE and progress.match >= min(progress.next, journal.last):
                 progress.replicate(now_s)
             progress.next = max(progress.next, progress.match + 1)
@@ -408,7 +408,7 @@ class Replicator:
         return message.ok
 
     def on_chunk_reply(self, peer: int, message: ImageReply, now_s: float) -> None:
-        """Note how much of the image a follower has, and send the next chunk."""
+        """Note how much of the snapshot a follower has, and send the next chunk."""
         progress = self._answering(peer, message.term, message.round, message.match)
         if progress is None:
             return
@@ -426,7 +426,7 @@ class Replicator:
             self._send_chunk(peer, progress, now_s)
 
     def _pause_image(self, progress: Progress, pause_ms: int, now_s: float) -> None:
-        """Begin again later, with the newest image, because an older one keeps unneeded files on this disk."""
+        """Restart the transfer later with the newest snapshot, because an older one pins unneeded files."""
         journal = self._core.journal
         progress.paused_until_s = now_s + pause_ms / 1000
         progress.offset = 0
@@ -435,7 +435,7 @@ class Replicator:
             progress.install(journal.open_image(), progress.paused_until_s)
 
     def _answering(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
-        """Return the progress of a follower whose answer counts, and note which heartbeat round it answered."""
+        """Return the progress of a follower whose response counts, and record the heartbeat round it acknowledges."""
         if self._core.role_number != LEADER or term != self._core.term:
             return None
         progress = self.progress.get(peer)

@@ -1,4 +1,4 @@
-"""The arithmetic of Raft, pure: votes, commit, conflict hints (figure 2 of the paper)."""
+"""The pure rules of Raft: votes, commit, and conflict hints (figure 2 of the paper)."""
 
 from collections.abc import Callable, Iterable
 from typing import TypeVar
@@ -9,7 +9,7 @@ Number = TypeVar("Number", int, float)
 
 
 def is_up_to_date(*, last: int, last_term: int, own_last: int, own_last_term: int) -> bool:
-    """Return whether a candidate's log is at least as complete as ours (paper 5.4.1)."""
+    """Return whether a candidate's log is at least as up to date as ours (paper 5.4.1)."""
     return (last_term, last) >= (own_last_term, own_last)
 
 
@@ -46,5 +46,5 @@ def conflict_hint(prev: int, *, commit: int, start_of_term: Callable[[int], int]
 
 
 def next_probe(*, hint: int, prev: int, match: int) -> int:
-    """Return the next index to probe after a rejected probe: it goes down, but never to what is known to match."""
+    """Return the next index to probe after a rejection. It decreases, but stays above the match index."""
     return max(match + 1, min(hint, prev))

@@ -1,21 +1,21 @@
-"""The time-outs of Raft. They decide how soon a cluster works again; no safety rule reads a clock."""
+"""Raft's timeouts. They decide how soon a cluster recovers; safety never depends on them."""
 
 from dataclasses import dataclass
 from typing import Final
 
-WRITES_AWAITED: Final = 3  # of an election: the candidate stores its vote, then a voter, and one disk may be slower
-WAITS_MAX: Final = 10  # an election never waits for more than so many election time-outs
+WRITES_AWAITED: Final = 3  # per election: the candidate stores its vote, then a voter, and one disk may be slower
+WAITS_MAX: Final = 10  # slow disks extend an election by at most this many election timeouts
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Seconds. `election_s` is the shortest time without a leader before a member campaigns."""
+    """Raft's timeouts in seconds. `election_s` is the shortest time without a leader before a member campaigns."""
 
     election_s: float = 1.0
     heartbeat_s: float = 0.15
     # After the leader's connection closed, ask for votes this soon …
     disconnect_jitter_s: tuple[float, float] = (0.01, 0.06)
-    hurry_s: tuple[float, float] = (0.05, 0.15)  # … and again at this interval, for one election time-out
+    hurry_s: tuple[float, float] = (0.05, 0.15)  # … and again at this interval, for one election timeout
 
     def __post_init__(self) -> None:
         if not 0 < 3 * self.heartbeat_s <= self.election_s:
@@ -25,7 +25,7 @@ class Timing:
 
     @property
     def election_max_s(self) -> float:
-        """Return the longest randomised time-out. A leader that hears no majority for so long steps down."""
+        """Return the longest randomised timeout. A leader steps down after this long without a majority."""
         return 2 * self.election_s
 
     def patience_s(self, write_s: float) -> float:
@@ -34,5 +34,5 @@ class Timing:
 
     @property
     def retry_s(self) -> float:
-        """Return how long an unanswered message waits before it is probed again."""
+        """Return how long the leader waits for a response before it probes again."""
         return max(2 * self.heartbeat_s, 0.2)

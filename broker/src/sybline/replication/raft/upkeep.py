@@ -1,7 +1,7 @@
-"""Decides when cold files are removed, rewritten or read again, and finds the bodies in them that are still needed.
+"""Schedules the removal, compaction and scrubbing of cold files, and surveys which of their bodies are live.
 
-It runs on the loop and does little at a time: one slice of the survey in a turn, and one piece of file work in the file
-thread. `storage/cold/cold_store.py` decides what is done with a file.
+It runs on the loop in small steps: one slice of the survey per turn, and one job at a time in the file thread.
+`storage/cold/cold_store.py` decides what is done with a file.
 """
 
 import math
@@ -16,16 +16,16 @@ from sybline.storage.cold.cold_store import RECORD_COST_BYTES, ColdStore
 from sybline.util.binary import KEYS, NUMBERS
 
 SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some milliseconds
-SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; the pause is at least so many times as long
+SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause at least this many times as long
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
-WORK_LOOK_S: Final = 0.1  # after this time, look for work again if there was none
+WORK_LOOK_S: Final = 0.1  # poll interval while there is no work
 SCRUB_STEP_S: Final = 0.1  # with SCRUB_STEP_BYTES: 10 MiB a second
 SCRUB_AGAIN_S: Final = 6 * 3600.0  # from the end of a round to the next one
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
 
 class _Survey:
-    """One file of a round: which of its messages were found to be needed so far."""
+    """The survey of one file: its live messages found so far."""
 
     def __init__(self, file: ColdFile) -> None:
         self.file = file
@@ -36,7 +36,7 @@ class _Survey:
 
 
 class Upkeep:
-    """The part of a Raft node that frees the disk of message bodies that no queue needs."""
+    """The part of a Raft node that reclaims the disk space of message bodies that no queue needs."""
 
     def __init__(self, core: RaftCore, state: ReplicatedState) -> None:
         self._core = core
@@ -45,7 +45,7 @@ class Upkeep:
         self.reset()
 
     def reset(self) -> None:
-        """Forget everything about the files, because an image has replaced them."""
+        """Forget everything about the files, because a snapshot has replaced them."""
         self._store: ColdStore = self._core.journal.cold
         self._to_survey: list[ColdFile] = []
         self._survey: _Survey | None = None
@@ -53,7 +53,7 @@ class Upkeep:
         self._survey_due_s = self._survey_again_s = -math.inf
         self._work_due_s = self._scrub_due_s = -math.inf
         self._is_scrubbing = False
-        self.wants_checkpoint = False  # dead files alone are reason enough for a checkpoint
+        self.wants_checkpoint = False  # whether dead files alone justify a checkpoint
 
     def checkpointed(self) -> None:
         """A checkpoint is on disk: from now on only the bodies that its state needs must stay."""
@@ -62,9 +62,9 @@ class Upkeep:
         self._weigh()
 
     def _weigh(self) -> None:
-        """Find out whether dead files are reason enough for a checkpoint. This is slow, because it looks at every file.
+        """Decide whether dead files justify a checkpoint. This is slow, because it checks every file.
 
-        Do not ask for a checkpoint in the middle of a round. Files that the round finds dead afterwards, as of the same
+        No checkpoint is requested in the middle of a round. Files that the round finds dead afterwards, as of the same
         entry, would have to wait for a checkpoint of a later entry.
         """
         is_round_over = self._survey is None and not self._to_survey
@@ -72,7 +72,7 @@ class Upkeep:
         self.wants_checkpoint = dead_bytes >= limits.DEAD_BYTES_MAX and (is_round_over or self.wants_checkpoint)
 
     def step(self) -> None:
-        """Do what is due."""
+        """Run the survey step and the file job that are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
             self._look_on(now_s)
@@ -92,7 +92,7 @@ class Upkeep:
             left -= self._look(left)
 
     def _next_survey(self, now_s: float) -> bool:
-        """Choose the next file if none is being surveyed; False: there is nothing to do now."""
+        """Choose the next file unless one is being surveyed. Return False if there is nothing to do now."""
         files = self._store.tier.files
         while self._survey is None or self._survey.file not in files:
             if not self._to_survey and not self._begin_round(now_s):
@@ -142,7 +142,7 @@ class Upkeep:
     # ------------------------------------------------------------------ file work
 
     def _work_on(self, now_s: float) -> None:
-        """Start the next piece of work, if there is one."""
+        """Start the next file job, if there is one."""
         store = self._store
         work = store.next_work(self._core.journal.checkpoint_index, self._state.thin)
         if work is None and now_s >= self._scrub_due_s:

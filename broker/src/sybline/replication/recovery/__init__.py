@@ -1,1 +1,1 @@
-"""Work on the data directory of a stopped member: reading it, and going on without a lost majority."""
+"""Offline operations on the data directory of a stopped member: inspection, and recovery from quorum loss."""

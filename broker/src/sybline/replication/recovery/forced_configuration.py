@@ -1,8 +1,8 @@
-"""Recovery after a majority is lost for ever: which survivor has the longest log, and how it goes on alone.
+"""Forced recovery after a permanent loss of quorum: picks the survivor with the longest log as the sole voter.
 
-This is the only way around the rule that a majority decides. So it works only while members are stopped, says what will
-be lost, and asks for a token that the dry run prints. The survivor becomes the first member of a *new* cluster. Members
-of the old cluster cannot connect to it, so they can never bring back entries that it does not have.
+This is the only way around the majority rule. It therefore works only on stopped members, reports what will be lost,
+and requires a token that the dry run prints. The survivor becomes the first member of a *new* cluster. Members of the
+old cluster cannot connect to it, so they can never bring back entries that it does not have.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ TOKEN_CHARACTERS = 16
 
 
 class RecoveryRefused(Exception):
-    """The recovery would be wrong, or its cost was not read; the text says why."""
+    """The recovery would be unsafe, or was not confirmed with the token. The message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ def compare(survivors: Sequence[Survivor]) -> Outlook:
     members = [each.member for each in survivors]
     if len(set(members)) < len(members):
         raise RecoveryRefused("two directories belong to the same member; one must be a copy")
-    # Prefer the number in the configuration, because an interrupted recovery has changed the other one already.
+    # Prefer the UID in the configuration, because an interrupted recovery has changed the other one already.
     numbers = {each.configuration.cluster_uid or each.cluster_uid for each in survivors}
     if len({each.identity.cluster_hash for each in survivors}) > 1 or len(numbers - {0}) > 1:
         raise RecoveryRefused("the directories belong to different clusters")
@@ -65,7 +65,7 @@ def consent_token(survivor: Survivor) -> str:
 
 
 def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
-    """Refuse a survivor unless it is the best one and the token shows that the dry run was read.
+    """Reject a survivor unless it is the best one and the token shows that the dry run was read.
 
     Raises:
         RecoveryRefused: the recovery would be wrong, or the token does not match.
@@ -86,8 +86,8 @@ def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
 def make_sole_voter(files: Files, chosen: Survivor, *, options: JournalOptions | None = None) -> Configuration:
     """Make a member the only one of a new cluster, durably, and return the new configuration.
 
-    If this is interrupted, the directory may have the number of the new cluster but still the old configuration. The
-    member then cannot win an election, and the dry run prints a new token.
+    If this is interrupted, the directory may have the new cluster UID but still the old configuration. The member then
+    cannot win an election, and the dry run prints a new token.
 
     Raises:
         RecoveryRefused: the directory has changed since `read_survivor` read it.

@@ -1,4 +1,4 @@
-"""Reading the data directory of a member that does not run: what is in it, and whether all of it is sound.
+"""Inspects and verifies the data directory of a stopped member.
 
 Everything is read under the lock of the directory, and nothing is changed.
 """
@@ -30,11 +30,11 @@ class Survivor:
 
     directory: Path
     identity: Identity
-    cluster_uid: int  # 0: its cluster had not formed yet
+    cluster_uid: int  # 0 if its cluster had not formed yet
     term: int
     last_index: int
     last_term: int
-    checkpoint_index: int  # all entries up to here are committed; 0: there is no checkpoint
+    checkpoint_index: int  # all entries up to here are committed; 0 if there is no checkpoint
     configuration: Configuration  # the latest one in its log, committed or not
 
     @property
@@ -49,10 +49,10 @@ class Survivor:
 
 
 def read_survivor(files: Files, directory: Path) -> Survivor:
-    """Verify a data directory as a start does, and return the facts that recovery needs.
+    """Verify a data directory as startup does, and return what recovery needs to know about it.
 
     Raises:
-        DirectoryInUse: the member runs.
+        DirectoryInUse: the member is running.
         CorruptData: it is not a member's directory, or it is damaged or incomplete.
         OSError: the disk failed.
     """
@@ -117,11 +117,11 @@ class DirectoryFacts(Struct, frozen=True):
     directory: str
     cluster: str
     member: int
-    cluster_uid: int  # 0: its cluster had not formed yet
+    cluster_uid: int  # 0 if its cluster had not formed yet
     term: int
-    voted_for: int  # 0: it has not voted in this term
+    voted_for: int  # 0 if it has not voted in this term
     generation: int
-    checkpoint_index: int  # 0: there is none
+    checkpoint_index: int  # 0 if there is none
     checkpoint_term: int
     checkpoint_bytes: int
     checkpoint_members: tuple[CheckpointMember, ...]
@@ -227,7 +227,7 @@ def _run(check: _Check) -> Finding | None:
 
 
 def _whole(files: Files, place: DataDirectory) -> Iterator[_Check]:
-    """Yield the checks that a start makes: whether all files fit together."""
+    """Yield the startup checks, which verify that all files are consistent."""
     yield lambda: verify_contents(place)  # it ends at the first fault, so the small files have checks of their own
     yield lambda: load_vote(files, place.vote_path, place.identity)
     yield place.load_first_configuration

@@ -1,9 +1,9 @@
-"""An order to go on alone after a majority was lost. A member reads it from a file when it starts.
+"""A forced recovery that is requested through a file, which a member reads at startup.
 
 It is for an operator that can restart a member but cannot run `sybline recover` on its disk, as on Kubernetes. The
-order names a member and the state of its disk, so only this member carries it out, and only once, even if the file
-stays or other members read it too. The work is done by `forced_configuration`. This module does not decide whether a
-majority is lost.
+order names a member and the state of its disk, so only that member executes it, and only once, even if the file stays
+or other members read it too. `forced_configuration` does the work. This module does not decide whether the quorum is
+lost.
 """
 
 from pathlib import Path
@@ -33,7 +33,7 @@ class BadOrder(Exception):
 
 
 class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
-    """The member that goes on alone, and the state of its disk at the time of the decision."""
+    """The member that becomes the sole voter, and the state of its disk at the time of the decision."""
 
     member: MemberNumber
     configuration_version: _Positive
@@ -44,7 +44,7 @@ class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def load_order(path: Path) -> RecoveryOrder | None:
-    """Return the order in a JSON file; None: the file does not exist.
+    """Return the order in a JSON file, or None if the file does not exist.
 
     Raises:
         BadOrder: the file cannot be read, or does not contain an order.
@@ -82,7 +82,7 @@ def carry_out_file(path: Path, files: Files, directory: Path, *, options: Journa
 
 
 def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions) -> Configuration | None:
-    """Make a member the only one of a new cluster; None: the order is for another disk or another state.
+    """Make a member the only one of a new cluster, or None if the order is for another disk or another state.
 
     Raises:
         CorruptData, DirectoryInUse, OSError: as `carry_out_file`.
@@ -114,10 +114,10 @@ def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: J
 
 
 def _objection(order: RecoveryOrder, found: Survivor) -> str:
-    """Return why the order does not match the state of the disk; "": it matches.
+    """Return why the order does not match the state of the disk, or "" if it matches.
 
-    The number of the cluster is compared with the one in the configuration. An interrupted start may have changed the
-    other one already, and the order must be finished.
+    The cluster UID is compared with the one in the configuration. An interrupted start may have changed the other one
+    already, and the order must be finished.
     """
     configuration = found.configuration
     ordered = (order.cluster_uid, order.configuration_version, order.last_term, order.last_index)

@@ -1,8 +1,8 @@
-"""The parts of a checkpoint: a capture of the state, and the root file that leads to everything else.
+"""The parts of a checkpoint: a capture of the state, and the root file that refers to everything else.
 
-The state gives a root and numbered pages; storage does not look into them. A page is written once, and later
-checkpoints refer to it by its number until the state has changed it. The numbers belong to one member: two members with
-the same state have different pages.
+The state provides a root and numbered pages, which are opaque to storage. A page is written once, and later checkpoints
+refer to it by its number until the state has changed it. The numbers are local: two members with the same state have
+different pages.
 
 The root file names the log entry, the configuration of the members, the needed segments and the page files with their
 checksums. One checksum covers all of it.
@@ -49,7 +49,7 @@ class StateCapture(Protocol):
         """Return a number that is larger than those of all pages."""
 
     def end(self, *, saved: bool) -> None:
-        """Take note whether the checkpoint is durable. If it is not, the next capture contains its pages again."""
+        """Record whether the checkpoint is durable. If it is not, the next capture contains its pages again."""
 
 
 class SavedState:
@@ -58,7 +58,7 @@ class SavedState:
     def __init__(
         self, root: bytes, page: Callable[[int], bytes] | None = None, close: Callable[[], None] | None = None
     ) -> None:
-        """`page` returns a page by its number, or raises CorruptData. None: the state has no pages."""
+        """`page` returns a page by its number, or raises CorruptData. It is None if the state has no pages."""
         self.root = root
         self.page = page or _no_page
         self.close = close or _nothing
@@ -85,7 +85,7 @@ _FILE = struct.Struct("<QQI")  # number, bytes, checksum
 
 @dataclass(frozen=True, slots=True)
 class CheckpointFacts:
-    """The content of a root file, without the state. Index 0: there is no checkpoint."""
+    """The content of a root file, without the state. The index is 0 if there is no checkpoint."""
 
     index: int
     term: int
@@ -118,14 +118,14 @@ def checkpoint_name(index: int) -> str:
 
 
 def parse_checkpoint_name(name: str) -> int | None:
-    """Return the index in the name of a root file; None: it is another name."""
+    """Return the index in the name of a root file, or None if the name does not match."""
     return number_in(name, PREFIX, checkpoint_name)
 
 
 def write_root(files: Files, path: Path, owner: FileOwner, facts: CheckpointFacts, state: bytes) -> CheckpointFacts:
-    """Write a root file, read it back, and give it its name durably. Return the facts with the file's size.
+    """Write a root file, read it back, and rename it durably. Return its metadata with the file's size.
 
-    The page files must have their names durably before, because names may reach the disk in any order.
+    The names of the page files must be durable first, because names may reach the disk in any order.
 
     Raises:
         OSError, CorruptData: the file did not get its name.

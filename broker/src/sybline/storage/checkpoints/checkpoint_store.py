@@ -125,7 +125,7 @@ class CheckpointJob:
 
     @property
     def is_done(self) -> bool:
-        """Return whether the checkpoint is written or given up."""
+        """Return whether the checkpoint is written or abandoned."""
         return self.facts is not None or self.given_up
 
     def collect(self) -> None:
@@ -150,11 +150,11 @@ class CheckpointStore:
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
         self._sizes: dict[int, dict[int, int]] = {}  # sizes of the pages by page file, once they were read
-        self._pins: list[frozenset[str]] = []  # names of files that an open image needs
-        self._stale: list[str] = []  # files to remove as soon as no image needs them
+        self._pins: list[frozenset[str]] = []  # names of files that an open snapshot needs
+        self._stale: list[str] = []  # files to remove as soon as no snapshot needs them
 
     def load(self) -> SavedState | None:
-        """Return the state in the newest checkpoint; None: there is none.
+        """Return the state in the newest checkpoint, or None if there is none.
 
         Raises:
             CorruptData: the checkpoint was damaged after it was written.
@@ -177,7 +177,7 @@ class CheckpointStore:
     def run(self, job: CheckpointJob) -> None:
         """Write the collected pages, and finish the checkpoint after the last ones. Any thread, one call at a time.
 
-        On a full disk, remove what was written and give the job up.
+        On a full disk, remove what was written and abandon the job.
 
         Raises:
             OSError, CorruptData: the member must stop.
@@ -284,7 +284,7 @@ class CheckpointStore:
         return True
 
     def cancel(self, job: CheckpointJob) -> None:
-        """Give a job up because its generation is being removed. Its files stay. Must not be called during `run`."""
+        """Abandon a job because its generation is being removed. Its files stay. Do not call this during `run`."""
         job.given_up = True
         job.capture.end(saved=False)
         if job.writer is not None:

@@ -34,7 +34,7 @@ def page_file_name(number: int) -> str:
 
 
 def parse_page_file_name(name: str) -> int | None:
-    """Return the number in the name of a page file; None: it is another name."""
+    """Return the number in the name of a page file, or None if the name does not match."""
     return number_in(name, PREFIX, page_file_name)
 
 
@@ -208,9 +208,9 @@ class PageFileUse:
 def files_to_rewrite(uses: Sequence[PageFileUse], *, new_bytes: int, usual_bytes: int, loose_bytes: int) -> list[int]:
     """Return the page files whose needed pages should be copied to a new file.
 
-    Files that are mostly unneeded are copied, the emptiest first, and only while unneeded bytes outweigh needed ones.
-    So at most about one byte is copied for each byte that was written before. When there are too many small files, half
-    of them are joined, so a page is copied only a few times.
+    Files that are mostly unneeded are copied, the emptiest first, and only while unneeded bytes exceed needed ones. So
+    at most about one byte is copied for each byte that was written before. When there are too many small files, half of
+    them are merged, so a page is copied only a few times.
 
     `new_bytes` is what the checkpoint writes anyway. Files without a needed page are left out, because they are
     removed.

@@ -36,11 +36,11 @@ _SIDECAR = struct.Struct("<8sH16sIQQIQQQI?")
 
 @dataclass(frozen=True, slots=True)
 class ColdName:
-    """The segments that a file stands for. `number` tells apart several files for the same segments."""
+    """The segments that a file covers. `number` distinguishes several files for the same segments."""
 
     first: int
     last: int
-    number: int = 0  # 0: the segment itself, not rewritten
+    number: int = 0  # 0 if the segment itself, not rewritten
 
     def __str__(self) -> str:
         if not self.number:
@@ -49,7 +49,7 @@ class ColdName:
 
 
 def parse_cold_name(name: str) -> ColdName | None:
-    """Return the segments in the name of a rewritten file; None: it is another name."""
+    """Return the segments in the name of a rewritten file, or None if the name does not match."""
     parts = name.removeprefix(PREFIX).split("-")
     if not name.startswith(PREFIX) or len(parts) != 3 or not all(p.isdecimal() for p in parts):
         return None
@@ -58,7 +58,7 @@ def parse_cold_name(name: str) -> ColdName | None:
 
 
 def parse_sidecar_name(name: str) -> ColdName | None:
-    """Return the file that a sidecar belongs to; None: it is not the name of a sidecar."""
+    """Return the file that a sidecar belongs to, or None if it is not the name of a sidecar."""
     base = name.removesuffix(SIDECAR_SUFFIX)
     if base == name:
         return None
@@ -92,11 +92,11 @@ class ColdFile:
     length: int  # valid bytes
     base: int  # index of its first entry
     offsets: "array[int]"
-    indexes: "array[int] | None"  # of its entries, relative to `base`; None: they are consecutive
+    indexes: "array[int] | None"  # of its entries, relative to `base`, or None if they are consecutive
     has_sidecar: bool
     allocated: int  # size on disk
     weight: int  # `record_bytes` when it was rewritten; the size of the file if it never was
-    needs: Needs | None = None  # as of the last search
+    needs: Needs | None = None  # as of the last survey
 
     @property
     def sidecar_path(self) -> Path:
@@ -127,7 +127,7 @@ class ColdFile:
         return self.offsets[at] if at < len(self.offsets) else self.length
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`; None: the entry is not here."""
+        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
         number = index - self.base
         if self.indexes is not None:
             number = bisect_left(self.indexes, index - self.base) if index >= self.base else -1
@@ -247,7 +247,7 @@ def write_sidecar(files: Files, owner: FileOwner, cold: ColdFile) -> None:
 def load_sidecar(
     files: Files, path: Path, owner: FileOwner, name: ColdName, *, seed: int, size: int
 ) -> ColdFile | None:
-    """Return a cold file as its sidecar describes it; None: there is no valid sidecar of this file.
+    """Return a cold file as its sidecar describes it, or None if there is no valid sidecar of this file.
 
     `seed` and `size` are those of the file at `path`.
     """

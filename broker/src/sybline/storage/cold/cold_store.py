@@ -1,9 +1,9 @@
 """The cold files of a generation: which segments become cold, which files are removed, and which are rewritten.
 
 A checkpoint decides what is removed. It names the segments that its state needs, as ranges of sequence numbers; the
-last range is the log itself and has no end. Files are rewritten only by what the state needed as of the newest
-checkpoint or before, so everything that this checkpoint refers to is on disk at any moment. The work on files is given
-out in pieces, one at a time: `run` in a thread, then `done` on the loop.
+last range is the log itself and has no end. Files are rewritten only according to what the state needed as of the
+newest checkpoint or before, so everything that this checkpoint refers to is on disk at any moment. The work is handed
+out as jobs, one at a time: `run` in a thread, then `done` on the loop.
 """
 
 from array import array
@@ -54,7 +54,7 @@ class ColdTier:
         return sum(file.allocated for file in self.files)
 
     def find(self, index: int) -> ColdFile | None:
-        """Return the file that has an entry; None: no queue needs its bodies."""
+        """Return the file that has an entry, or None if no queue needs its bodies."""
         at = bisect_right(self.files, index, key=lambda file: file.base) - 1
         if at < 0 or self.files[at].at(index) is None:
             return None
@@ -76,7 +76,7 @@ class ColdTier:
 
 
 class Leftovers:
-    """Directories to remove: replaced generations, and images that were given up.
+    """Directories to remove: replaced generations, and snapshots that were abandoned.
 
     They are removed one file at a time, because removing all at once would take seconds. The next start removes what is
     left. `remove_some` runs in a thread, the other methods on the loop.
@@ -125,7 +125,7 @@ HasLive = Callable[[int, int], bool]
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """A piece of work on files. Call `run` in a thread, then `done` on the loop."""
+    """A job on files. Call `run` in a thread, then `done` on the loop."""
 
     run: Callable[[], None]
     done: Callable[[], None]
@@ -143,7 +143,7 @@ class TierPlan:
 
 @dataclass(slots=True)
 class ScrubPlace:
-    """How far the current round of reading all cold files again has come."""
+    """The progress of the current scrub, which re-reads and verifies all cold files."""
 
     file: ColdFile | None = None
     offset: int = 0
@@ -166,7 +166,7 @@ class ColdStore:
         forget: Callable[[Path], None],
         leftovers: Leftovers,
     ) -> None:
-        """`is_pinned` says whether an open image needs a file. `forget` closes a file that is about to be removed.
+        """`is_pinned` says whether an open snapshot needs a file. `forget` closes a file that is about to be removed.
 
         `leftovers` are removed before any other work.
         """
@@ -219,7 +219,7 @@ class ColdStore:
     # ------------------------------------------------------------------ work for a thread
 
     def next_work(self, checkpoint_index: int, thin: Thin) -> Work | None:
-        """Return the next piece of work; None: there is nothing to do now.
+        """Return the next job, or None if there is nothing to do now.
 
         `checkpoint_index` is that of the newest checkpoint. `thin` removes unneeded bodies, as `codec.thin` does.
         """
@@ -320,7 +320,7 @@ class ColdStore:
     # ------------------------------------------------------------------ what is known
 
     def rows(self) -> list[tuple[str, int]]:
-        """Return the names and sizes of all files, for an image."""
+        """Return the names and sizes of all files, for a snapshot."""
         rows: list[tuple[str, int]] = []
         for file in self.tier:
             rows.append((file.path.name, file.length))
@@ -331,7 +331,7 @@ class ColdStore:
     def dead_bytes(self, checkpoint_index: int) -> int:
         """Return how many bytes are unneeded and can be freed only after a new checkpoint.
 
-        Files that cannot be rewritten now, because an open image needs them or the disk is full, count only if nothing
+        Files that cannot be rewritten now, because an open snapshot needs them or the disk is full, count only if nothing
         in them is needed.
         """
         found = 0
@@ -344,10 +344,10 @@ class ColdStore:
                 found += file.allocated - needs.record_bytes
         return found
 
-    # ------------------------------------------------------------------ reading again
+    # ------------------------------------------------------------------ scrubbing
 
     def next_scrub(self) -> Work | None:
-        """Return the next piece of reading all files again; None: the round is finished.
+        """Return the next scrub job, or None if the round is finished.
 
         If a record is damaged, `run` raises CorruptData.
         """
@@ -366,7 +366,7 @@ class ColdStore:
         return Work(lambda: verify_records(self._files, file, start, end), _nothing)
 
     def begin_scrub(self) -> None:
-        """Begin to read all current files again."""
+        """Begin a scrub of all current files."""
         self._scrub = ScrubPlace(left=list(reversed(self.tier.files)))
 
 

@@ -1,4 +1,4 @@
-"""The log in memory: the place and term of every entry, and the newest entries themselves.
+"""The in-memory index of the log: the offset and term of every entry, and a cache of the newest entries.
 
 An entry costs four bytes for its offset. Terms are stored as runs, because a term changes only at an election. No I/O.
 """
@@ -122,7 +122,7 @@ class RecentEntries:
         self.bytes = 0
 
     def get(self, index: int) -> Entry | None:
-        """Return an entry; None: it is not here."""
+        """Return an entry, or None if it is not here."""
         return self._entries.get(index)
 
     def add(self, entries: Iterable[Entry]) -> None:

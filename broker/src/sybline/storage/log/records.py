@@ -26,7 +26,7 @@ from sybline.storage.files import File
 from sybline.util.binary import join_small
 
 LEVEL: Final = 3
-PACKED_BYTES_MIN: Final = 256  # a smaller payload repeats too little
+PACKED_BYTES_MIN: Final = 256  # smaller payloads do not compress well
 GAIN_MIN: Final = 0.1  # of the payload; a smaller gain is not worth the unpacking at every read
 
 
@@ -37,7 +37,7 @@ class Packer:
         self._compressor = zstandard.ZstdCompressor(level=LEVEL)
 
     def pack(self, payload: bytes) -> bytes | None:
-        """Return the payload compressed; None: that would save too little."""
+        """Return the payload compressed, or None if that would save too little."""
         if len(payload) < PACKED_BYTES_MIN:
             return None
         packed = self._compressor.compress(payload)
@@ -45,7 +45,7 @@ class Packer:
 
 
 def unpack(packed: bytes) -> bytes | None:
-    """Return the payload that `pack` compressed; None: it is damaged."""
+    """Return the payload that `pack` compressed, or None if it is damaged."""
     try:
         size = zstandard.frame_content_size(packed)
         if not 0 <= size <= limits.ENTRY_BYTES_MAX:
@@ -119,7 +119,7 @@ def _encode_head(seed: int, kind: int, entry_kind: int, index: int, term: int, p
 
 
 def decode_entry(data: bytes, at: int, seed: int) -> Entry | None:
-    """Return the entry in the record at `at`; None: the record is incomplete, damaged, or of another kind."""
+    """Return the entry in the record at `at`, or None if the record is incomplete, damaged, or of another kind."""
     if at + RECORD_BYTES > len(data):
         return None
     crc, size, kind, entry_kind, index, term = RECORD.unpack_from(data, at)
@@ -140,7 +140,7 @@ def payload_bytes_at(data: bytes, at: int) -> int:
 
 
 def scan_records(file: File, *, seed: int, start: int, end: int, visit: Visit) -> int:
-    """Call `visit` for each record between two offsets, and return where the sound records end.
+    """Call `visit` for each record between two offsets, and return where the valid records end.
 
     This takes 4 MiB of memory, or the size of the largest record if that is more.
     """
@@ -171,9 +171,9 @@ def _load(file: File, position: int, end: int, size: int) -> memoryview:
 
 
 def find_later_promise(file: File, *, seed: int, position: int, end: int) -> int | None:
-    """Return the durable length that a BATCH record after `position` promises, if it is larger; None: there is none.
+    """Return the durable length beyond `position` that a later BATCH record promises, or None.
 
-    With such a promise, a bad record at `position` is damage. Without it, the write was unfinished.
+    With such a promise, a bad record at `position` is corruption. Without it, it is a torn write.
     """
     bad = position
     while position + RECORD_BYTES <= end:

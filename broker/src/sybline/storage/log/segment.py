@@ -31,8 +31,8 @@ class SegmentHeader:
     sequence: int  # one more than that of the segment before; never used twice in a generation
     first: int  # index of the next entry when the segment began
     term_before: int  # term of the entry before `first`
-    length_before: int  # valid bytes of the segment before; 0: it is the first segment
-    allocated: int  # durable length of the new file; 0: no space was reserved
+    length_before: int  # valid bytes of the segment before; 0 if it is the first segment
+    allocated: int  # durable length of the new file; 0 if no space was reserved
     seed: int  # for the checksums of its records
 
     def encode(self) -> bytes:
@@ -73,7 +73,7 @@ class Segment:
         return self.header.seed
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`; None: the entry is not here."""
+        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
         number = index - self.base
         return number if 0 <= number < len(self.offsets) else None
 
@@ -89,7 +89,7 @@ def segment_name(sequence: int) -> str:
 
 
 def parse_segment_name(name: str) -> int | None:
-    """Return the sequence number in the name of a segment; None: it is another name."""
+    """Return the sequence number in the name of a segment, or None if the name does not match."""
     return number_in(name, PREFIX, segment_name)
 
 

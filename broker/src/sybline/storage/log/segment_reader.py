@@ -17,8 +17,8 @@ from sybline.storage.files import File, Files
 from sybline.storage.log.records import RECORD_BYTES, Entry, decode_entry, payload_bytes_at
 from sybline.storage.log.segment import Segment
 
-PIECE_BYTES: Final = 1024 * 1024  # for one read
-# Two parts with a smaller gap are read as one, because each read makes the thread wait for the interpreter.
+PIECE_BYTES: Final = 1024 * 1024  # size of one read
+# Two spans with a smaller gap are read as one, because each read makes the thread wait for the GIL.
 GAP_BYTES: Final = 64 * 1024
 
 
@@ -80,7 +80,7 @@ class RecordFile(Protocol):
     def offsets(self) -> "array[int]": ...
 
     def at(self, index: int) -> int | None:
-        """Return which record has an entry, as a position in `offsets`; None: the entry is not here."""
+        """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
 
 
 def span_of(segment: RecordFile, index: int) -> Span:

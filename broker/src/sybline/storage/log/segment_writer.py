@@ -1,7 +1,7 @@
-"""Writing the log: the open segment at its end, called the tail, and the reserve, which becomes the next segment.
+"""Writes the log: the open segment at its end, called the tail, and the reserve, which becomes the next segment.
 
-`append` and `start_segment` run in a thread, one at a time, and their errors end the member. The reserve is allocated
-ahead. So the member notices a full disk while it still has space for votes and for settling messages.
+`append` and `start_segment` run in a thread, one at a time, and their errors stop the member. The reserve is
+preallocated, so the member notices a full disk while it still has space for votes and acks.
 """
 
 import contextlib
@@ -14,8 +14,8 @@ from sybline.storage.files import NO_SPACE, File, Files
 from sybline.storage.log.records import SCAN_BYTES, encode_batch_mark, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, RESERVE_NAME, Segment, with_allocation
 
-# The first write to an allocated block changes the file system's own tables, and its sync takes two or three times as
-# long. So a small write that reaches such blocks takes zeros along, and spares the next writes that time.
+# The first write to a preallocated block updates file system metadata, and its sync takes two or three times as long. A
+# small write that reaches such blocks is therefore padded with zeros, which spares the next writes that.
 ZEROS_AHEAD_BYTES: Final = 256 * 1024
 SMALL_WRITE_BYTES: Final = ZEROS_AHEAD_BYTES // 4
 _ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
@@ -45,7 +45,7 @@ class SegmentWriter:
         self._segment_bytes = segment_bytes
         self._announce = announce
         self._named = named
-        self._zeros_due = 0  # a small write that ends beyond this offset of the tail takes zeros along
+        self._zeros_due = 0  # a small write that ends beyond this offset of the tail is padded with zeros
         self._reserve: File | None = None
         self._reserve_path: Path | None = None
         self.is_full = False  # the last reserve could not be allocated
@@ -63,7 +63,7 @@ class SegmentWriter:
         """Write after the valid bytes of the tail, and sync. `allocated`: the space that is reserved for the tail."""
         size = sum(map(len, parts))
         end = offset + size
-        if size > SMALL_WRITE_BYTES:  # the next few small writes take no zeros, which a large one would only overwrite
+        if size > SMALL_WRITE_BYTES:  # do not pad the next small writes; a large one would overwrite the zeros
             self._zeros_due = max(self._zeros_due, end + SMALL_WRITE_BYTES)
         elif self._zeros_due < end < allocated:
             self._zeros_due = min(end + ZEROS_AHEAD_BYTES, allocated)
@@ -87,7 +87,7 @@ class SegmentWriter:
         self._sequence = segment.header.sequence
 
     def prepare_reserve(self, directory: Path) -> bool:
-        """Allocate the reserve if it is missing. Return whether it exists; False: the disk is full.
+        """Allocate the reserve if it is missing. Return False if the disk is full.
 
         Raises:
             OSError: the disk failed for another reason.
@@ -124,7 +124,7 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
     """Create a segment without records. The caller syncs the directory."""
     file = files.create(segment.path)
     allocated = _allocate(file, segment_bytes)
-    if allocated == 0:  # give back what was allocated before the disk was full
+    if allocated == 0:  # release what was allocated before the disk filled up
         file.close()
         file = files.create(segment.path)
     segment.header = with_allocation(segment.header, allocated)
@@ -161,7 +161,7 @@ def mend_tail(files: Files, segment: Segment, durable: int) -> File:
 
 
 def adopt_tail(files: Files, segment: Segment) -> File:
-    """Make the last segment of a received image the tail, durably, and return it open for writing.
+    """Make the last segment of a received snapshot the tail, durably, and return it open for writing.
 
     Its header says that no space is reserved, so the next write begins a new segment as soon as there is a reserve.
     """
@@ -177,10 +177,9 @@ def adopt_tail(files: Files, segment: Segment) -> File:
 
 
 def mark_durable(file: File, segment: Segment, committed: int = 0) -> int:
-    """Write durably that all of the segment is durable, and return the size of that record; 0: there is no space.
+    """Durably mark the whole segment as synced. Return the size of the mark, or 0 if there is no space.
 
-    With this record, later damage can be told from an unfinished write. The log is valid without it, and the next write
-    adds one.
+    The mark distinguishes later corruption from a torn write. The log is valid without it, and the next write adds one.
     """
     mark = encode_batch_mark(segment.header.seed, segment.length, committed)
     try:
@@ -201,13 +200,13 @@ def _verify_again(file: File, segment: Segment, start: int) -> None:
 
 
 def _windows(start: int, end: int) -> Iterator[tuple[int, int]]:
-    """Yield offset and size of consecutive pieces of a range."""
+    """Yield the offset and size of consecutive chunks of a range."""
     for offset in range(start, end, SCAN_BYTES):
         yield offset, min(SCAN_BYTES, end - offset)
 
 
 def _allocate(file: File, size: int) -> int:
-    """Reserve disk space and return its size; 0: the disk is full."""
+    """Reserve disk space and return its size; 0 if the disk is full."""
     try:
         file.allocate(size)
     except OSError as error:

@@ -1,6 +1,6 @@
 """The entries of one generation: reading them, adding and removing them, and making them durable.
 
-`Journal` extends this class with votes, checkpoints and images, and documents which thread may call what. The loop
+`Journal` extends this class with votes, checkpoints and snapshots, and documents which thread may call what. The loop
 decides where each record of a write goes. The writing thread then calculates the checksums and writes.
 """
 
@@ -132,7 +132,7 @@ class SegmentedLog(ABC):
 
     @property
     def last(self) -> int:
-        """Return the index of the last entry, durable or not; 0: there was none yet."""
+        """Return the index of the last entry, durable or not, or 0 if there has been none."""
         return self._last
 
     @property
@@ -158,7 +158,7 @@ class SegmentedLog(ABC):
     def is_full(self) -> bool:
         """Return whether the next segment could not be allocated.
 
-        The member then takes no publishes, but still votes.
+        The member then rejects publishes, but still votes.
         """
         return self._writer.is_full
 
@@ -259,7 +259,7 @@ class SegmentedLog(ABC):
         if not self.first <= index <= self._last:
             raise LogRangeError(f"entry {index} is outside the log, {self.first} to {self._last}")
 
-    # ------------------------------------------------------------------ adding and cutting
+    # ------------------------------------------------------------------ appending and truncating
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries after the last one. They are durable after a sync.
@@ -313,7 +313,7 @@ class SegmentedLog(ABC):
     # ------------------------------------------------------------------ making it durable
 
     def begin_sync(self) -> SyncBatch | None:
-        """Begin to write what was added; None: nothing was added, or another write is not finished."""
+        """Begin to write what was added, or None if nothing was added, or another write is not finished."""
         if self._batch is not None or not self._pending:
             return None
         records, self._pending = self._pending, []
@@ -378,7 +378,7 @@ class SegmentedLog(ABC):
         self._writer.prepare_reserve(self._path)
 
     def retry_reserve(self) -> bool:
-        """Try again to allocate the reserve, and return whether it exists. Any thread.
+        """Try again to allocate the reserve, and return whether it exists. Any thread may call this.
 
         `run_sync` tries this too. This method is for a full member that writes nothing.
         """
