@@ -21,7 +21,7 @@ from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
 from sybline.replication.pressure import Pressure
-from sybline.replication.raft.gathering import Gathering
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
@@ -110,8 +110,8 @@ class BrokerClients:
             wire=wire,
             intake=self._intake,
             counters=self._counters,
-            answer_note=lambda note: note,
-            gathering=Gathering(node.gathering.wait_s, host.clock.monotonic_s),
+            serve_note=lambda note: note,
+            group_commit=GroupCommit(node.group_commit.wait_s, host.clock.monotonic_s),
         )
         self._proposals = Proposals(
             origin=1 + host.rng.getrandbits(62), route=self._route, clock=host.clock, observer=NoObserver()
@@ -191,7 +191,7 @@ class BrokerClients:
                 self._resolved(write, outcome)
 
         try:
-            sequence = self._proposals.add(command, deadline_s=rng.uniform(*DEADLINE_S), answer=_CallOutcome(resolve))
+            sequence = self._proposals.add(command, deadline_s=rng.uniform(*DEADLINE_S), future=_CallOutcome(resolve))
         except NotApplied as error:
             self._history.totals["not taken"] += 1
             heard(error)
@@ -218,7 +218,7 @@ class BrokerClients:
         read = self._history.reads()
         answer = _CallOutcome(partial(self._read_done, read))
         try:
-            self._reads.add(note=b"", deadline_s=rng.uniform(*DEADLINE_S), answer=answer)
+            self._reads.add(note=b"", deadline_s=rng.uniform(*DEADLINE_S), future=answer)
         except NotApplied as error:
             self._read_done(read, error)
 

@@ -12,10 +12,10 @@ from sybline import limits
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
-    ImageReply,
     PreVote,
     RaftMessage,
     RequestVote,
+    SnapshotReply,
     VoteReply,
 )
 from sybline.storage.journal import CONFIGURATION, Entry, Journal
@@ -302,7 +302,7 @@ class Checker:
                 self._votes_for(member, term, peer)
             case RequestVote(term=term):
                 self._votes_for(member, term, member)
-            case AppendReply(ok=True, match=index) | ImageReply(match=index) if index:
+            case AppendReply(ok=True, match=index) | SnapshotReply(match=index) if index:
                 self._promises(member, peer, message.term, index)
 
     def _votes_for(self, member: int, term: int, candidate: int) -> None:

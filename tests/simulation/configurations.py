@@ -6,7 +6,7 @@ from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
 
-QUICK = Timing(election_s=0.3, heartbeat_s=0.08, disconnect_jitter_s=(0.01, 0.06), hurry_s=(0.03, 0.1))
+QUICK = Timing(election_s=0.3, heartbeat_s=0.08, disconnect_jitter_s=(0.01, 0.06), fast_retry_s=(0.03, 0.1))
 SMALL = JournalOptions(segment_bytes=2_000, recent_bytes=6_000, margin_entries=20, margin_bytes=6_000)
 TINY = JournalOptions(segment_bytes=700, recent_bytes=3_000, margin_entries=3, margin_bytes=2_000)
 SMALL_LAG = {"CAUGHT_UP_LAG_ENTRIES_MAX": 6, "TELL_REMOVED_S": 1}

@@ -18,7 +18,7 @@ from typing import cast
 
 from sybline import limits
 from sybline.errors import FailStop
-from sybline.membership.admission import Introduction, Refusal
+from sybline.membership.admission import Introduction, Rejection
 from sybline.membership.configuration import Configuration
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.peers.peer_directory import PeerDirectory
@@ -62,7 +62,7 @@ class Manner:
     threads: bool  # syncs and checkpoints in the background
     hasty: bool  # without pre-vote and stickiness
     slow_sync_rate: float
-    gather_s: float
+    linger_s: float
     quick_rate: float  # of a follower's syncs: the loop waits for their end
     awaits_commits: bool  # callers at each member wait for what it applies
     sync_s: float  # that each sync takes on average; the loop waits for those of votes
@@ -197,7 +197,7 @@ class Host:
             sync_thread=work,
             file_thread=work,
             checkpoint=manner.checkpoint,
-            gather_s=manner.gather_s,
+            linger_s=manner.linger_s,
             awaits_commit=lambda: manner.awaits_commits,
             checker=self._checker,
         )
@@ -207,7 +207,7 @@ class Host:
             journal=journal,
             name=self.name,
             addresses={},
-            is_proven=True,
+            is_authenticated=True,
             state_version=lambda: versions.FIRST,  # every program here knows all versions
             edge=cast(FailStopEdge, OpenEdge()),
             wake=self.wake,
@@ -443,16 +443,16 @@ class Host:
         assert self._peer_directory is not None
         return self._peer_directory.introduction()
 
-    def judge(self, peer: Introduction) -> Refusal | None:
+    def judge(self, peer: Introduction) -> Rejection | None:
         """Return why its process does not talk to another one; None: it talks."""
         assert self._peer_directory is not None
         return self._peer_directory.judge(peer)
 
-    def refused_by(self, member: int, refusal: Refusal) -> None:
+    def rejected_by(self, member: int, refusal: Rejection) -> None:
         """Another member refused this one."""
         peer_directory = self._peer_directory
         assert peer_directory is not None
-        self.act(lambda: peer_directory.refused_by(member, refusal))
+        self.act(lambda: peer_directory.rejected_by(member, refusal))
 
     def _send(self, peer: int, message: RaftMessage) -> None:
         self._checker.sends(self.member, peer, message)

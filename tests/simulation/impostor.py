@@ -6,18 +6,18 @@ It must never take part again under its old name: it is refused, says so and sto
 from sybline.membership.configuration import Configuration
 from sybline.replication.raft.messages import (
     AppendReply,
-    ImageReply,
     PreVote,
     PreVoteReply,
     RaftMessage,
     RequestVote,
+    SnapshotReply,
     VoteReply,
 )
 from tests.simulation.checker import Checker
 from tests.simulation.memberships import Memberships
 from tests.simulation.violation import Violation
 
-PROMISES = (PreVote, PreVoteReply, RequestVote, VoteReply, AppendReply, ImageReply)
+PROMISES = (PreVote, PreVoteReply, RequestVote, VoteReply, AppendReply, SnapshotReply)
 
 
 class Unheard(Checker):

@@ -18,10 +18,10 @@ from sybline.storage import files
 from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.checkpoints.page_files import PageFileWriter
-from sybline.storage.image import Installation
 from sybline.storage.journal import Journal
 from sybline.storage.log.segment_writer import SegmentWriter
 from sybline.storage.log.segmented_log import SegmentedLog
+from sybline.storage.snapshot import Installation
 from sybline.storage.vote import VoteFile
 from tests.simulation.mutation import Edit, Mutation, off
 
@@ -134,15 +134,15 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "the entry before must match",
-        off(Follower, "_take_entries", "if journal.term(prev) != message.prev_term:", "if False:"),
+        off(Follower, "_append_entries", "if journal.term(prev) != message.prev_term:", "if False:"),
     ),
     Mutation(
         "the log is cut at a conflict only",
-        off(Follower, "_cut_at_conflict", "if journal.term(entry.index) != entry.term:", "if True:"),
+        off(Follower, "_truncate_at_conflict", "if journal.term(entry.index) != entry.term:", "if True:"),
     ),
     Mutation(
         "the match is what the message verified",
-        off(Follower, "_take_entries", "match = prev + len(message.entries)", "match = journal.last"),
+        off(Follower, "_append_entries", "match = prev + len(message.entries)", "match = journal.last"),
         ("divergent", "elections", "late", "partitions"),
     ),
     Mutation(
@@ -154,7 +154,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         "answers of other terms do not count",
         off(
             Replicator,
-            "_answering",
+            "_progress_of",
             "if self._core.role_number != LEADER or term != self._core.term:",
             "if self._core.role_number != LEADER:",
         ),
@@ -212,7 +212,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "chunks are taken in order only",
-        (Edit(Follower, "_take_chunk", "message.offset == installation.received and message.data", "message.data"),),
+        (Edit(Follower, "_write_chunk", "message.offset == installation.received and message.data", "message.data"),),
         ("snapshots", "everything"),
     ),
     # --- restored disks (rule 10, ADR-0014)
@@ -258,7 +258,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- reads (rule 7 and thesis 6.4)
     Mutation(
         "a read waits for a majority",
-        off(Leadership, "serve_reads", "answered < read.round or ", ""),
+        off(Leadership, "serve_reads", "acknowledged < read.round or ", ""),
         ("reads", "pauses", "partitions"),
     ),
     Mutation(

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from sybline.membership.admission import Introduction, Refusal
+from sybline.membership.admission import Introduction, Rejection
 from sybline.replication.peers.transport import Link
 from tests.simulation.events import Events
 
@@ -38,9 +38,9 @@ class End(Protocol):
 
     def introduction(self) -> Introduction: ...
 
-    def judge(self, peer: Introduction) -> Refusal | None: ...
+    def judge(self, peer: Introduction) -> Rejection | None: ...
 
-    def refused_by(self, member: int, refusal: Refusal) -> None: ...
+    def rejected_by(self, member: int, refusal: Rejection) -> None: ...
 
     def connected(self, peer: int) -> None: ...
 
@@ -184,7 +184,7 @@ class Network:
         refusals = [(one, peer, other.judge(one.introduction())), (other, dialler, one.judge(other.introduction()))]
         for refused, by, refusal in refusals:
             if refusal is not None and refused.is_up:
-                refused.refused_by(by, refusal)
+                refused.rejected_by(by, refusal)
         return all(refusal is None for _, _, refusal in refusals)
 
     def _close_end(self, member: int, peer: int) -> None:

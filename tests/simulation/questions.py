@@ -7,7 +7,7 @@ from sybline.errors import NoLeader, OutcomeUnknown
 from sybline.membership.configuration import ChangeRefused, MemberChange
 from sybline.replication.calls.administration import (
     Administration,
-    AnyAnswer,
+    AnyResponse,
     CallLost,
     ChangeCall,
     ChangeMade,
@@ -39,7 +39,7 @@ class _Asked:
     def done(self) -> bool:
         return self._is_done
 
-    def set_result(self, answer: AnyAnswer) -> None:
+    def set_result(self, answer: AnyResponse) -> None:
         self._is_done = True
         self._done(outcome_of(answer))
 
@@ -48,7 +48,7 @@ class _Asked:
         self._done(OutcomeUnknown("the connection ended"))
 
 
-def outcome_of(answer: AnyAnswer) -> object:
+def outcome_of(answer: AnyResponse) -> object:
     """Return the configuration or the error that an answer stands for."""
     match answer:
         case ChangeMade():
@@ -77,7 +77,7 @@ class Questions(LeaderCalls):
             calls=self,
             edge=cast(FailStopEdge, OpenEdge()),
             wake=host.wake,
-            patience_s=0.0,
+            transfer_timeout_s=0.0,
         )
         super().__init__(wire=Wire(host), first_request=host.rng.getrandbits(62))
 

@@ -70,7 +70,7 @@ class Simulation:
             threads=self._rng.random() < 0.7 or configuration.sync_s > 0,
             hasty=self._is_hasty(),
             slow_sync_rate=configuration.slow_sync_rate,
-            gather_s=self._rng.choice(GATHER_S),
+            linger_s=self._rng.choice(GATHER_S),
             sync_s=configuration.sync_s,
             quick_rate=0.0 if configuration.sync_s else self._rng.choice((0.0, 0.5, 1.0)),
             awaits_commits=self._rng.random() < 0.5,

@@ -23,17 +23,17 @@ def leading_stage() -> tuple[Stage, Hasty]:
         for member in MEMBERS[1:]:
             stage.exchange(1, member)
     node = stage.nodes[1]
-    node.gathering.wait_s = GATHER_S
+    node.group_commit.wait_s = GATHER_S
     return stage, node
 
 
 def propose(node: Hasty, refused: list[bool] | None = None) -> None:
     node.propose(TAG.pack(7), ([] if refused is None else refused).append)
-    if not node.is_gathering:
+    if not node.is_lingering:
         node.tick()
 
 
-def under_way(stage: Stage, member: int, peer: int) -> list[RaftMessage]:
+def in_flight(stage: Stage, member: int, peer: int) -> list[RaftMessage]:
     return [decode(*frame) for frame in stage._under_way.get((member, peer), [])]
 
 
@@ -48,8 +48,8 @@ def test_proposals_gather_until_the_last_piece_is_committed_and_leave_in_one_mes
     assert 0 < node.tick() <= GATHER_S
     stage.exchange(1, 2)
     stage.exchange(1, 3)
-    assert (node.journal.last, node.is_gathering) == (last + 4, False)
-    (_, second) = under_way(stage, 1, 4)
+    assert (node.journal.last, node.is_lingering) == (last + 4, False)
+    (_, second) = in_flight(stage, 1, 4)
     assert isinstance(second, Append)
     assert (len(second.entries), second.commit) == (3, last + 1), "with the news of the commit"
 
@@ -67,7 +67,7 @@ def test_proposals_gather_no_longer_than_they_may_when_no_majority_answers() -> 
 def rest(node: Hasty) -> None:
     """Let the event loop of a member do no work from now on."""
     worked_s = node.now_s()
-    node.gathering._work_s = lambda: worked_s
+    node.group_commit._work_s = lambda: worked_s
 
 
 def test_proposals_do_not_wait_for_a_distant_majority_while_the_processor_rests() -> None:
@@ -98,9 +98,9 @@ def test_proposals_at_a_busy_leader_leave_when_all_callers_are_back(callers: int
     last = node.journal.last
     for _ in range(callers - 1):
         propose(node)
-        assert (node.journal.last, node.is_gathering) == (last, True)
+        assert (node.journal.last, node.is_lingering) == (last, True)
     propose(node)
-    assert (node.journal.last, node.is_gathering) == (last + callers, False)
+    assert (node.journal.last, node.is_lingering) == (last + callers, False)
 
 
 def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_for_long() -> None:
@@ -109,7 +109,7 @@ def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_
     propose(node)
     stage.clock.jumped_s += GATHER_S / 2
     node.tick()
-    assert (node.journal.last, node.is_gathering) == (last, True)
+    assert (node.journal.last, node.is_lingering) == (last, True)
     stage.clock.jumped_s += GATHER_S / 2
     node.tick()
     assert node.journal.last == last + 1
@@ -155,16 +155,16 @@ def test_news_of_a_commit_alone_is_not_answered_unless_it_is_refused() -> None:
     stage.exchange(1, 3)
     assert node.commit_index == node.journal.last
     stage.deliver((1, 4), 1)
-    (news,) = under_way(stage, 1, 4)
+    (news,) = in_flight(stage, 1, 4)
     assert isinstance(news, Append)
     assert news.is_silent
-    answers = len(under_way(stage, 4, 1))
+    answers = len(in_flight(stage, 4, 1))
     stage.deliver((1, 4), 1)
     assert stage.nodes[4].commit_index == node.commit_index
-    assert len(under_way(stage, 4, 1)) == answers
+    assert len(in_flight(stage, 4, 1)) == answers
     del stage._under_way[1, 5][0]  # the entry is lost, the news is not
     stage.deliver((1, 5), 1)
-    (refusal,) = under_way(stage, 5, 1)
+    (refusal,) = in_flight(stage, 5, 1)
     assert isinstance(refusal, AppendReply)
     assert not refusal.ok
 
@@ -175,7 +175,7 @@ def test_an_answer_that_changes_nothing_asks_for_no_tick() -> None:
     wanted = []
     for member in MEMBERS[1:]:
         stage.deliver((1, member), 1)
-        (answer,) = under_way(stage, member, 1)
+        (answer,) = in_flight(stage, member, 1)
         wanted.append(node.receive(member, answer))
         if wanted[-1]:
             node.tick()
@@ -279,7 +279,7 @@ def test_a_follower_hears_at_once_of_the_commit_of_what_its_own_caller_sent() ->
     propose(node)
     for follower in (4, 2, 3):
         stage.exchange(1, follower)
-    node.caller_came(4)
+    node.on_caller_waiting(4)
     propose(node)
     stage.deliver((1, 4), 1)
     stage.exchange(1, 2)

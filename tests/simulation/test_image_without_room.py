@@ -8,7 +8,7 @@ import pytest
 
 from sybline import limits
 from sybline.errors import FailStop
-from sybline.replication.raft.messages import ImageChunk, ImageReply, decode
+from sybline.replication.raft.messages import SnapshotChunk, SnapshotReply, decode
 from tests.simulation.configurations import QUICK
 from tests.simulation.disk import UNLIMITED, SimulatedDisk
 from tests.simulation.stage import Stage
@@ -44,7 +44,7 @@ def stage() -> Stage:
     return stage
 
 
-def pass_heartbeats(stage: Stage, count: int) -> list[ImageChunk]:
+def pass_heartbeats(stage: Stage, count: int) -> list[SnapshotChunk]:
     """Let the leader speak so often, and return the chunks that it sent to the member behind."""
     chunks = []
     for _ in range(count):
@@ -53,7 +53,7 @@ def pass_heartbeats(stage: Stage, count: int) -> list[ImageChunk]:
         for other in (2, 3):
             stage.exchange(LEADER, other, rounds=1)
         messages = [decode(*frame) for frame in stage._under_way.get((LEADER, BEHIND), [])]
-        chunks += [message for message in messages if isinstance(message, ImageChunk)]
+        chunks += [message for message in messages if isinstance(message, SnapshotChunk)]
         stage.exchange(LEADER, BEHIND, rounds=1)
     return chunks
 
@@ -106,7 +106,7 @@ def test_it_is_installed_once_there_is_room_and_not_before_the_pause_is_over(sta
 
 def test_a_member_that_goes_away_keeps_no_old_files_at_the_leader(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
-    leader, images = stage.nodes[LEADER], stage.journal(LEADER)._images
+    leader, images = stage.nodes[LEADER], stage.journal(LEADER)._snapshots
     before = len(images)
     leader.peer_disconnected(BEHIND)
     assert len(images) == before - 1
@@ -141,13 +141,13 @@ def test_an_image_that_takes_the_place_of_another_waits_until_that_is_removed(st
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND, rounds=5)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
-    received, image_bytes = behind.image_progress
+    received, image_bytes = behind.snapshot_progress
     assert 0 < received < image_bytes
     stage.nodes[LEADER].peer_disconnected(BEHIND)  # the next image is another one
     stage.lose()
     fill(disk, but=image_bytes - received // 2)
     pass_heartbeats(stage, 2)
-    assert behind.image_progress == (0, 0)
+    assert behind.snapshot_progress == (0, 0)
     while stage.journal(BEHIND).is_removing_files:
         assert not behind.lacks_room
         stage.finish_background(BEHIND)
@@ -159,7 +159,7 @@ def test_a_disk_that_is_full_when_the_image_is_verified_loses_the_image_alone(st
     no_space = OSError(errno.ENOSPC, "No space left on device")
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND)
-    with mock.patch("sybline.storage.image.adopt_tail", side_effect=no_space):
+    with mock.patch("sybline.storage.snapshot.adopt_tail", side_effect=no_space):
         assert stage.finish_background(BEHIND) == 1
     assert stage.nodes[BEHIND].lacks_room
     pass_heartbeats(stage, RETRY_HEARTBEATS)
@@ -192,4 +192,4 @@ def test_a_paused_follower_gets_the_newest_image_so_that_the_leader_need_not_kee
 
 
 def test_a_reply_without_a_pause_says_so() -> None:
-    assert ImageReply(1, 2, 3, 4, 5, 6).pause_ms == 0
+    assert SnapshotReply(1, 2, 3, 4, 5, 6).pause_ms == 0

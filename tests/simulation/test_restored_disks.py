@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from sybline.replication.raft import rules
 from sybline.replication.raft.divergence import Diverged
-from sybline.replication.raft.messages import Append, AppendReply, ImageChunk, ImageReply
+from sybline.replication.raft.messages import Append, AppendReply, SnapshotChunk, SnapshotReply
 from sybline.storage.identity import Identity
 from sybline.storage.journal import COMMAND, Entry, Journal
 from tests.simulation.configurations import SMALL
@@ -65,7 +65,7 @@ def test_a_rolled_back_follower_gets_the_entries_again_and_the_leader_logs_it() 
         Append(9, prev=5, prev_term=9, commit=0, round=1, entries=()),
         Append(9, prev=4, prev_term=1, commit=0, round=1, entries=(Entry(5, 9, COMMAND, b"other"),)),
         Append(9, prev=4, prev_term=1, commit=0, round=1, entries=(Entry(5, 1, COMMAND, b"same term"),)),
-        ImageChunk(9, index=5, index_term=9, image_id=1, total=10, offset=0, round=1, data=b""),
+        SnapshotChunk(9, index=5, index_term=9, snapshot_id=1, total=10, offset=0, round=1, data=b""),
     ],
     ids=["heartbeat", "entry", "payload", "snapshot"],
 )
@@ -115,8 +115,8 @@ def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
         if rng.random() < 0.7:
             leader.receive(5, AppendReply(leader.term, rng.random() < 0.3, prev, match, other, 1))
         else:
-            image_id = progress.image.image_id if progress.image else 0
-            leader.receive(5, ImageReply(leader.term, prev, image_id, other, rng.choice((0, 0, match)), 1))
+            snapshot_id = progress.image.snapshot_id if progress.image else 0
+            leader.receive(5, SnapshotReply(leader.term, prev, snapshot_id, other, rng.choice((0, 0, match)), 1))
         leader.tick()
     replicate(stage, 1)
     assert leader.commit_index == last + 1

@@ -49,8 +49,8 @@ def entries_of(journal: Journal) -> Log:
 
 def send_image(source: Journal, target: Journal, chunk: int) -> Installation:
     """Send an image to another member, but do not finish it."""
-    image = source.open_image()
-    install = target.begin_install(image.index, image.term, image.total_bytes, image.image_id)
+    image = source.open_snapshot()
+    install = target.begin_install(image.index, image.term, image.total_bytes, image.snapshot_id)
     while install.received < image.total_bytes:
         install.write(install.received, image.read(install.received, chunk))
     image.close()

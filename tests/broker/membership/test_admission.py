@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.membership.admission import AdmissionFacts, Introduction, RefusalKind, judge
+from sybline.membership.admission import AdmissionContext, Introduction, RejectionKind, judge
 from sybline.membership.configuration import (
     NO_MEMBERS,
     AddLearner,
@@ -25,12 +25,12 @@ def view(
     own: Introduction = OWN,
     committed: Configuration | None = None,
     leaving: frozenset[int] = frozenset(),
-    is_proven: bool = True,
-) -> AdmissionFacts:
+    is_authenticated: bool = True,
+) -> AdmissionContext:
     """Return the view of a member. `committed` is the committed configuration, if it is not the one in force."""
     stays = configuration if committed is None else committed
     known = {*stays.ids, *configuration.ids, *leaving}
-    return AdmissionFacts(own, configuration, stays.version, known, is_proven)
+    return AdmissionContext(own, configuration, stays.version, known, is_authenticated)
 
 
 def test_a_member_whose_program_is_too_old_for_the_state_is_refused_and_told_why() -> None:
@@ -44,7 +44,7 @@ def test_a_member_whose_program_is_too_old_for_the_state_is_refused_and_told_why
     )
 
 
-def kind(seen: AdmissionFacts, peer: Introduction) -> RefusalKind | None:
+def kind(seen: AdmissionContext, peer: Introduction) -> RejectionKind | None:
     refusal = judge(seen, peer)
     return None if refusal is None else refusal.kind
 
@@ -55,14 +55,14 @@ def test_members_of_one_cluster_talk_whether_they_know_its_number_yet_or_not(uid
 
 
 def test_a_member_of_another_cluster_is_refused_under_any_number() -> None:
-    assert kind(view(), Introduction(2, cluster_uid=78, version=9)) is RefusalKind.ANOTHER_CLUSTER
+    assert kind(view(), Introduction(2, cluster_uid=78, version=9)) is RejectionKind.ANOTHER_CLUSTER
 
 
 def test_a_voter_whose_disk_is_empty_has_lost_it_once_the_cluster_has_formed() -> None:
     blank, unformed = Introduction(2, is_blank=True), static_configuration((1, 2, 3))
-    assert kind(view(), blank) is RefusalKind.LOST_DISK
+    assert kind(view(), blank) is RejectionKind.LOST_DISK
     not_sure = view(own=Introduction(1), committed=unformed)
-    assert kind(not_sure, blank) is RefusalKind.LOST_DISK, "formed is formed, committed here or not"
+    assert kind(not_sure, blank) is RejectionKind.LOST_DISK, "formed is formed, committed here or not"
     assert kind(view(unformed, own=Introduction(1)), blank) is None
 
 
@@ -71,7 +71,7 @@ def test_a_member_alone_accepts_only_members_that_it_added() -> None:
     alone = with_cluster_uid(static_configuration((1,)), 88)
     grown = changed(alone, AddLearner(70_000, "", "h:1"))
     joiner = Introduction(70_000, version=8)
-    assert kind(view(alone, own=Introduction(1, cluster_uid=88)), joiner) is RefusalKind.OTHER
+    assert kind(view(alone, own=Introduction(1, cluster_uid=88)), joiner) is RejectionKind.OTHER
     assert kind(view(grown, own=Introduction(1, cluster_uid=88)), joiner) is None
 
 
@@ -79,15 +79,15 @@ def test_an_empty_disk_is_welcome_as_a_learner_only() -> None:
     grown = changed(FORMED, AddLearner(70_000, "", "h:1"))
     shrunk = changed(FORMED, Remove(3))
     assert kind(view(grown), Introduction(70_000, is_blank=True)) is None
-    assert kind(view(), Introduction(70_000, is_blank=True)) is RefusalKind.REMOVED
+    assert kind(view(), Introduction(70_000, is_blank=True)) is RejectionKind.REMOVED
     for seen in (view(shrunk), view(shrunk, leaving=frozenset({3})), view(shrunk, committed=FORMED)):
-        assert kind(seen, Introduction(3, is_blank=True)) is RefusalKind.REMOVED
+        assert kind(seen, Introduction(3, is_blank=True)) is RejectionKind.REMOVED
 
 
 def test_a_removed_member_is_told_unless_this_leader_still_feeds_it_or_it_may_know_more() -> None:
     shrunk = changed(FORMED, Remove(3))  # version 2
     gone = Introduction(3, cluster_uid=77, version=1)
-    assert kind(view(shrunk), gone) is RefusalKind.REMOVED
+    assert kind(view(shrunk), gone) is RejectionKind.REMOVED
     assert kind(view(shrunk), replace(gone, version=3)) is None
     assert kind(view(shrunk, leaving=frozenset({3})), gone) is None
 
@@ -107,8 +107,8 @@ def test_a_new_member_without_a_configuration_accepts_every_member() -> None:
 
 
 def test_without_a_secret_only_known_members_are_accepted() -> None:
-    open_door = view(is_proven=False)
+    open_door = view(is_authenticated=False)
     assert kind(open_door, Introduction(2, cluster_uid=77)) is None
-    assert kind(open_door, Introduction(9, cluster_uid=77, version=9)) is RefusalKind.OTHER
-    joiner = view(NO_MEMBERS, own=Introduction(9), is_proven=False)
+    assert kind(open_door, Introduction(9, cluster_uid=77, version=9)) is RejectionKind.OTHER
+    joiner = view(NO_MEMBERS, own=Introduction(9), is_authenticated=False)
     assert kind(joiner, Introduction(1)) is None

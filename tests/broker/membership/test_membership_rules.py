@@ -289,7 +289,7 @@ def test_a_removed_member_that_does_not_listen_is_dropped_in_time() -> None:
 def test_a_member_that_was_told_of_its_removal_does_not_campaign_until_a_leader_sends_entries() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[3]
-    node.told_removed()
+    node.on_reported_removed()
     assert node.is_removed
     table.lose()
     table.clock.jumped_s += 10.0
@@ -301,7 +301,7 @@ def test_a_member_that_was_told_of_its_removal_does_not_campaign_until_a_leader_
     table.beat(1, 2, 3)
     assert not node.is_removed
     learner = table.start(JOINER)
-    learner.told_removed()
+    learner.on_reported_removed()
     assert not learner.is_removed, "it never thought that it was a member"
 
 

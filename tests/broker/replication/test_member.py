@@ -117,13 +117,13 @@ async def test_a_companion_adds_its_command_before_the_other_one_is_stored(tmp_p
         await group.equal_states()
         for member, publisher in ((follower, follower), (leader, leader), (leader, follower)):
             leaser = Leaser(member, root.caller)
-            engine_of(member).companions[:] = [leaser]
+            engine_of(member).piggyback_sources[:] = [leaser]
             index = await root.publish(publisher)
             ((last_index, lease),) = leaser.leases
             reply = await lease
             assert positions_of(reply) == [index * limits.BATCH_MESSAGES_MAX]
             assert last_index < index
-            engine_of(member).companions.clear()
+            engine_of(member).piggyback_sources.clear()
             await root.settle_all(member)  # version 1 would lease it again
 
 

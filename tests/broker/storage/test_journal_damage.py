@@ -347,23 +347,23 @@ def test_a_directory_is_used_by_one_process_at_a_time() -> None:
 
 
 def test_an_image_with_any_byte_flipped_is_not_installed() -> None:
-    from sybline.storage.journal import BadImage
+    from sybline.storage.journal import BadSnapshot
 
     _, source = journal_of_every_record_kind(TINY_SEGMENTS)
     assert save_state(source, source.durable - 1, b"the state", live=lambda *_: True)
-    image = source.open_image()
+    image = source.open_snapshot()
     stream = image.read(0, image.total_bytes)
     target_disk = SimulatedDisk(random.Random(3))
     target = journal_on(target_disk, member=2)
     target.set_vote(5, None)
     refused = 0
     for at in range(len(stream)):
-        install = target.begin_install(image.index, image.term, image.total_bytes, image.image_id)
+        install = target.begin_install(image.index, image.term, image.total_bytes, image.snapshot_id)
         flipped = stream[:at] + bytes([stream[at] ^ 4]) + stream[at + 1 :]
         try:
             install.write(0, flipped)
             finish_install(install)
-        except BadImage:
+        except BadSnapshot:
             refused += 1
             install.abandon()
         assert target.last == 0, at

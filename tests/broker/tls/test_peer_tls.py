@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 
 from sybline.clock import SystemClock
 from sybline.errors import Unreachable
-from sybline.membership.admission import Introduction, Refusal
+from sybline.membership.admission import Introduction, Rejection
 from sybline.replication.counters import Counters
 from sybline.replication.peers import transport as transport_module
 from sybline.replication.peers.transport import Link, PeerTransport, TransportSettings
@@ -50,10 +50,10 @@ class Inbox:
     def introduction(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
-    def judge(self, peer: Introduction) -> Refusal | None:
+    def judge(self, peer: Introduction) -> Rejection | None:
         return None
 
-    def refused_by(self, member: int, refusal: Refusal) -> None: ...
+    def rejected_by(self, member: int, refusal: Rejection) -> None: ...
 
 
 @dataclass

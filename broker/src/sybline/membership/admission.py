@@ -12,7 +12,7 @@ from enum import IntEnum
 from sybline.membership.configuration import Configuration
 
 
-class RefusalKind(IntEnum):
+class RejectionKind(IntEnum):
     """The kind of a rejection. The rejected member stops on LOST_DISK, and records REMOVED."""
 
     OTHER = 0
@@ -22,10 +22,10 @@ class RefusalKind(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class Rejection:
     """A rejected connection, and the reason."""
 
-    kind: RefusalKind
+    kind: RejectionKind
     text: str
 
 
@@ -42,7 +42,7 @@ class Introduction:
 
 
 @dataclass(frozen=True, slots=True)
-class AdmissionFacts:
+class AdmissionContext:
     """What a member knows about its own cluster when it admits a peer."""
 
     own: Introduction
@@ -50,45 +50,45 @@ class AdmissionFacts:
     committed_version: int
     # Members of the committed configuration or a later one, and removed members that are still being notified.
     known: AbstractSet[int]
-    is_proven: bool = True  # whether members authenticate, with a secret or with certificates
+    is_authenticated: bool = True  # whether members authenticate, with a secret or with certificates
     state_version: int = 1  # the effective version of the replicated state
 
 
-def judge(facts: AdmissionFacts, peer: Introduction) -> Refusal | None:
+def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
     """Return the reason to reject a member, or None to accept it."""
-    own, configuration = facts.own, facts.configuration
+    own, configuration = context.own, context.configuration
     if own.cluster_uid and peer.cluster_uid and own.cluster_uid != peer.cluster_uid:
         text = (
             f"member {peer.member} belongs to cluster {peer.cluster_uid:016x}, member {own.member} "
             f"to cluster {own.cluster_uid:016x}"
         )
-        return Refusal(RefusalKind.ANOTHER_CLUSTER, text)
-    if peer.known_state_version < facts.state_version:
+        return Rejection(RejectionKind.ANOTHER_CLUSTER, text)
+    if peer.known_state_version < context.state_version:
         text = (
             f"member {peer.member} knows the replicated state up to version {peer.known_state_version}, and the "
-            f"cluster uses version {facts.state_version}: start a newer version of Sybline there"
+            f"cluster uses version {context.state_version}: start a newer version of Sybline there"
         )
-        return Refusal(RefusalKind.OTHER, text)
+        return Rejection(RejectionKind.OTHER, text)
     if peer.is_blank and configuration.cluster_uid:
-        return _judge_blank(configuration, peer)
-    if peer.member in facts.known or not configuration.members:
+        return _check_blank(configuration, peer)
+    if peer.member in context.known or not configuration.members:
         return None
     if configuration.ids == (own.member,):
         # The only member of a cluster has no peers. If its disk was emptied and it started with `bootstrap`, it began
         # another cluster and must not vote in the old one. The comparison above misses this as long as the peer does
         # not know the old cluster's UID.
         text = f"member {peer.member} was not added to this cluster of one member"
-        return Refusal(RefusalKind.OTHER, text)
-    if not facts.is_proven:
+        return Rejection(RejectionKind.OTHER, text)
+    if not context.is_authenticated:
         text = f"member {peer.member} is not known here, and without a cluster secret it cannot prove itself"
-        return Refusal(RefusalKind.OTHER, text)
-    if peer.version <= facts.committed_version:
-        text = f"member {peer.member} is not in the cluster, as of configuration {facts.committed_version}"
-        return Refusal(RefusalKind.REMOVED, text)
+        return Rejection(RejectionKind.OTHER, text)
+    if peer.version <= context.committed_version:
+        text = f"member {peer.member} is not in the cluster, as of configuration {context.committed_version}"
+        return Rejection(RejectionKind.REMOVED, text)
     return None  # it may know a newer configuration than this member
 
 
-def _judge_blank(configuration: Configuration, peer: Introduction) -> Refusal | None:
+def _check_blank(configuration: Configuration, peer: Introduction) -> Rejection | None:
     """Check a member with an empty disk after the cluster has formed.
 
     It has no configuration to show, so it must be known here.
@@ -100,6 +100,6 @@ def _judge_blank(configuration: Configuration, peer: Introduction) -> Refusal | 
             f"the disk of member {peer.member} is empty, but the cluster has formed with it: it "
             "must come back as a new member"
         )
-        return Refusal(RefusalKind.LOST_DISK, text)
+        return Rejection(RejectionKind.LOST_DISK, text)
     text = f"member {peer.member} is not in the cluster, as of configuration {configuration.version}"
-    return Refusal(RefusalKind.REMOVED, text)
+    return Rejection(RejectionKind.REMOVED, text)

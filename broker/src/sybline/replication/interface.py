@@ -26,7 +26,7 @@ class PeerStatus:
     member: int
     match_index: int
     lag_entries: int
-    last_answer_age_s: float
+    last_response_age_s: float
     connected: bool
     image_sent_bytes: int = 0  # of the snapshot that is being sent to it
     image_bytes: int = 0  # 0 if no snapshot is being sent to it
@@ -159,7 +159,7 @@ class ReplicatedLog(Protocol):
         While `is_awaited` returns False, commit notifications to this member may be delayed by `limits.NEWS_S`.
         """
 
-    def accompany(self, companion: Companion) -> None:
+    def accompany(self, source: Companion) -> None:
         """Register a source of commands that piggyback on those of other callers."""
 
     def payload(self, index: int) -> bytes:

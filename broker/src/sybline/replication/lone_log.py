@@ -50,9 +50,9 @@ class LoneLog:
 
     def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Apply a command, and return the reply in a future."""
-        answer: asyncio.Future[AnyReply] = asyncio.get_running_loop().create_future()
-        answer.set_result(self.apply(command))
-        return answer
+        future: asyncio.Future[AnyReply] = asyncio.get_running_loop().create_future()
+        future.set_result(self.apply(command))
+        return future
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return at once: everything is applied."""
@@ -70,7 +70,7 @@ class LoneLog:
         """Call `hear` after each command."""
         self._hear.append(hear)
 
-    def accompany(self, companion: Companion) -> None:
+    def accompany(self, source: Companion) -> None:
         """Do nothing: each command is applied immediately, so there is no batch to piggyback on."""
 
     def payload(self, index: int) -> bytes:

@@ -54,10 +54,10 @@ class Member(ReplicatedLog):
         self._clock = clock
         self._on_note = on_note
         self._observer = observer
-        self._edge = FailStopEdge(die, describe=self._in_hand)
+        self._edge = FailStopEdge(die, describe=self._describe_activity)
         self._engine: Engine | None = None
         self._applied_hooks: list[AppliedHook] = []
-        self._companions: list[Companion] = []
+        self._piggyback_sources: list[Companion] = []
         self.counters = Counters()
 
     # --- start and stop ---
@@ -84,7 +84,7 @@ class Member(ReplicatedLog):
                 on_note=self._on_note,
             )
             engine.applied_hooks = self._applied_hooks
-            engine.companions = self._companions
+            engine.piggyback_sources = self._piggyback_sources
             await engine.start()
             undo.pop_all()
         self._engine = engine
@@ -127,7 +127,7 @@ class Member(ReplicatedLog):
             log.warning("member_id_ignored", setting=settings.member, member=identity.member)
         return journal
 
-    def _in_hand(self) -> str:
+    def _describe_activity(self) -> str:
         """Return what this member was doing, for the last line that it logs."""
         index = None if self._engine is None else self._engine.state.applying_index
         return "" if index is None else f"while applying entry {index}"
@@ -161,14 +161,14 @@ class Member(ReplicatedLog):
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here; see `ReplicatedLog`."""
         engine = self._taking_part()
-        answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        request = engine.reads.add(note=note, deadline_s=deadline_s, answer=answer)
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        request = engine.reads.add(note=note, deadline_s=deadline_s, future=future)
         engine.turns.wake()
         try:
-            return await answer
+            return await future
         finally:
-            if answer.cancelled():
-                engine.reads.drop(request, answer)
+            if future.cancelled():
+                engine.reads.drop(request, future)
 
     async def wait_for_leader(self, *, deadline_s: float) -> bool:
         """Return whether a leader is known, waiting up to `deadline_s` seconds for one."""
@@ -178,7 +178,7 @@ class Member(ReplicatedLog):
             left_s = ends_s - self._clock.monotonic_s()
             if left_s <= 0:
                 break
-            await route.leader_moves(left_s)
+            await route.wait_for_leader_change(left_s)
         return route.leader is not None
 
     async def fail_calls_without_leader(self) -> None:
@@ -187,7 +187,7 @@ class Member(ReplicatedLog):
         The other members are probably stopping too, so nothing will be committed.
         """
         while await self.wait_for_leader(deadline_s=limits.LEADER_WAIT_S):
-            await self._working().route.leader_moves(limits.CALLS_END_S_MAX)
+            await self._working().route.wait_for_leader_change(limits.CALLS_END_S_MAX)
         self._working().proposals.stop()
 
     async def transfer_leadership(self, *, deadline_s: float, target: int | None = None) -> bool:
@@ -239,9 +239,9 @@ class Member(ReplicatedLog):
         """Call `hear` from now on whenever entries were applied here; see `ReplicatedLog`."""
         self._applied_hooks.append(AppliedHook(hear, is_awaited))
 
-    def accompany(self, companion: Companion) -> None:
+    def accompany(self, source: Companion) -> None:
         """Register a source of piggybacked commands; see `ReplicatedLog`."""
-        self._companions.append(companion)
+        self._piggyback_sources.append(source)
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.

@@ -185,14 +185,14 @@ class ResourceWatch:
         self._unmeasured = unmeasured
 
     def _note_changes(self, before: AbstractSet[Resource], now: AbstractSet[Resource]) -> None:
-        facts = {
+        fields = {
             Resource.DISK: {"free_bytes": self._disk_free_bytes, "mark_bytes": self._disk_low_mark_bytes},
             Resource.MEMORY: {"used_bytes": self._memory_used_bytes, "mark_bytes": self._marks.memory_high_bytes},
         }
         for resource in now - before:
-            log.warning("resource_short", resource=resource.value, **facts[resource])
+            log.warning("resource_short", resource=resource.value, **fields[resource])
         for resource in before - now:
-            log.info("resource_recovered", resource=resource.value, **facts[resource])
+            log.info("resource_recovered", resource=resource.value, **fields[resource])
 
     def _note_open_files(self, measured: int | None) -> None:
         if measured is None:

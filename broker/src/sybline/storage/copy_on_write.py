@@ -71,9 +71,9 @@ def _type_of(path: Path) -> int:
     """Return the number of the file system's type, as statfs(2) gives it; Python's `os.statvfs` leaves it out."""
     if not IS_LINUX:  # statfs fills another structure there
         return 0
-    answer = ctypes.create_string_buffer(_STATFS_BYTES_MAX)
+    result = ctypes.create_string_buffer(_STATFS_BYTES_MAX)
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.statfs(os.fsencode(path), answer):
+    if libc.statfs(os.fsencode(path), result):
         error = ctypes.get_errno()
         raise OSError(error, os.strerror(error), str(path))
-    return int.from_bytes(answer.raw[: struct.calcsize("l")], sys.byteorder) & 0xFFFFFFFF
+    return int.from_bytes(result.raw[: struct.calcsize("l")], sys.byteorder) & 0xFFFFFFFF

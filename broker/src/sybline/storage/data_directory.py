@@ -33,7 +33,7 @@ from sybline.storage.identity import (
     save_identity,
 )
 from sybline.storage.log.segment import Segment, SegmentHeader, segment_name
-from sybline.storage.log.segment_writer import create_segment, mend_tail
+from sybline.storage.log.segment_writer import create_segment, repair_tail
 from sybline.storage.vote import TermAndVote, VoteFile, load_vote
 
 GENERATION_PREFIX = "gen-"
@@ -172,7 +172,7 @@ class DataDirectory:
         if not self.files.exists(identity_path):
             if self.files.exists(self.group):
                 raise CorruptData(identity_path, 0, "the file is missing, but the log is there")
-            self._refuse_foreign_files(unfinished.name)
+            self._reject_foreign_files(unfinished.name)
             self._initialise(unfinished, first, segment_bytes)
             save_identity(self.files, identity_path, self.identity)
         if not self.files.exists(self.group):
@@ -189,7 +189,7 @@ class DataDirectory:
             if not self.files.exists(self.group / name):
                 raise CorruptData(self.group / name, 0, "the file is missing")
 
-    def _refuse_foreign_files(self, unfinished: str) -> None:
+    def _reject_foreign_files(self, unfinished: str) -> None:
         """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
         expected = {"LOCK", unfinished, "lost+found"}
         for name in self.files.names(self.root):
@@ -309,4 +309,4 @@ def prepare_for_writing(place: DataDirectory, contents: Contents) -> File:
     segment = recovered.index.tail
     if segment.header.sequence != current.last_segment:
         place.save_current(Current(current.generation, segment.header.sequence))
-    return mend_tail(place.files, segment, recovered.tail_durable)
+    return repair_tail(place.files, segment, recovered.tail_durable)

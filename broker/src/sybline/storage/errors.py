@@ -38,5 +38,5 @@ class LogRangeError(Exception):
     """The log does not have this index or term, or must not get it. This is a bug in the calling code."""
 
 
-class BadImage(Exception):
+class BadSnapshot(Exception):
     """A received snapshot is damaged, or is not the announced one. It is discarded, and nothing has changed."""

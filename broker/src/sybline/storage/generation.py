@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, CheckpointFacts
+from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, CheckpointInfo
 from sybline.storage.checkpoints.checkpoint_store import is_checkpoint_file, newest_checkpoint
 from sybline.storage.cold.cold_file import (
     SIDECAR_SUFFIX,
@@ -63,7 +63,7 @@ class Recovered:
     terms: TermRuns
     tail_durable: int  # this part of the newest segment was definitely synced
     committed: int  # the highest commit index in the log; 0 from releases up to 0.2.0, which stored none
-    checkpoint: CheckpointFacts = NO_CHECKPOINT
+    checkpoint: CheckpointInfo = NO_CHECKPOINT
     configurations: tuple[int, ...] = ()  # indexes of the CONFIGURATION entries in the log
     cold: tuple[ColdFile, ...] = ()
     stale: tuple[str, ...] = ()  # log files and sidecars that are not needed
@@ -134,7 +134,7 @@ def recover_generation(
     return replace(recovered, cold=tuple(cold), stale=tuple(stale))
 
 
-def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointFacts) -> tuple[list[int], list[ColdName]]:
+def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> tuple[list[int], list[ColdName]]:
     """Return the segments of the log, and the files that may be cold.
 
     The newest checkpoint says where the log begins.

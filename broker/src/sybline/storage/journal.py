@@ -25,30 +25,30 @@ from sybline.storage.data_directory import (
     prepare_for_writing,
     verify_contents,
 )
-from sybline.storage.errors import BadImage, CorruptData, DirectoryInUse, LogRangeError
+from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, LogRangeError
 from sybline.storage.files import File, Files, RealFiles
 from sybline.storage.generation import Recovered
 from sybline.storage.identity import ExpectedOwner, Identity
-from sybline.storage.image import Announced, Image, ImageHeader, Installation, Verified
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segment_reader import Span, read_through, span_of
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog, SyncBatch
+from sybline.storage.snapshot import Announced, Installation, Snapshot, SnapshotHeader, Verified
 from sybline.storage.vote import TermAndVote, VoteFile
 
 __all__ = [
     "COMMAND",
     "CONFIGURATION",
     "NO_OP",
-    "BadImage",
+    "BadSnapshot",
     "CheckpointJob",
     "CorruptData",
     "DirectoryInUse",
     "Entry",
-    "Image",
     "Installation",
     "Journal",
     "JournalOptions",
     "LogRangeError",
+    "Snapshot",
     "SyncBatch",
 ]
 
@@ -77,7 +77,7 @@ class Journal(SegmentedLog):
         self._checkpoint_job: CheckpointJob | None = None
         self._plan: TierPlan | None = None  # of the checkpoint that is being written
         self._checkpoint_lock = threading.Lock()  # `run_checkpoint` locks it; a switch of generation waits
-        self._images: set[Image] = set()
+        self._snapshots: set[Snapshot] = set()
         self.cold = self._cold_of(recovered)
         self._installation: Installation | None = None
         # Wraps each sync that runs on the event loop. A running member sets it to enforce a timeout.
@@ -144,7 +144,7 @@ class Journal(SegmentedLog):
             return
         if not self._failed:
             self.abandon_install()
-        self._close_images()
+        self._close_snapshots()
         self._drop_checkpoint_job()
         self._close_log()
         self._closed = True
@@ -275,7 +275,10 @@ class Journal(SegmentedLog):
         return None if cold is None else span_of(cold, index)
 
     def read_through(self, spans: Sequence[Span]) -> None:
-        """Read these parts of files into the page cache, so that the loop does not wait for them later. Any thread may call this."""
+        """Read these parts of files into the page cache, so that the loop does not wait for them later.
+
+        Any thread may call this.
+        """
         read_through(self._files, spans)
 
     def free_bytes(self) -> int:
@@ -319,7 +322,7 @@ class Journal(SegmentedLog):
         return self._checkpoint_job
 
     def run_checkpoint(self, job: CheckpointJob) -> None:
-        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread may call this.
+        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread.
 
         On a full disk nothing is changed, and `end_checkpoint` returns False.
 
@@ -367,7 +370,7 @@ class Journal(SegmentedLog):
             recovered.cold,
             segment_bytes=self._options.segment_bytes,
             compress=self._options.compress_cold,
-            is_pinned=lambda name: any(name in image.names for image in self._images),
+            is_pinned=lambda name: any(name in snapshot.names for snapshot in self._snapshots),
             forget=lambda path: self._reader.forget(path),
             leftovers=self._leftovers,
         )
@@ -389,7 +392,7 @@ class Journal(SegmentedLog):
 
     # ------------------------------------------------------------------ snapshots
 
-    def open_image(self) -> Image:
+    def open_snapshot(self) -> Snapshot:
         """Open a snapshot: the newest checkpoint and all files that belong to it. They stay until it is closed.
 
         Raises:
@@ -397,28 +400,28 @@ class Journal(SegmentedLog):
         """
         checkpoint = self.checkpoints.newest
         if not checkpoint.index:
-            raise LogRangeError("there is no checkpoint to make an image of")
+            raise LogRangeError("there is no checkpoint to make a snapshot of")
         segments = self._segments_up_to(checkpoint.index)
         rows = checkpoint.names()
         rows += self.cold.rows()
         rows += [(segment.path.name, size) for segment, size in segments]
-        header = ImageHeader(checkpoint.index, checkpoint.term, tuple(rows))
+        header = SnapshotHeader(checkpoint.index, checkpoint.term, tuple(rows))
         number = self._files.random32() << 32 | self._files.random32()
         unpin = self.checkpoints.pin()
 
-        def closed(image: Image) -> None:
-            self._images.discard(image)
+        def closed(snapshot: Snapshot) -> None:
+            self._snapshots.discard(snapshot)
             unpin()
 
-        image = Image(self._files, header, self._owner, self._path, image_id=number, closed=closed)
-        self._images.add(image)
-        return image
+        snapshot = Snapshot(self._files, header, self._owner, self._path, snapshot_id=number, closed=closed)
+        self._snapshots.add(snapshot)
+        return snapshot
 
-    def _close_images(self) -> None:
-        for image in list(self._images):
-            image.close()
+    def _close_snapshots(self) -> None:
+        for snapshot in list(self._snapshots):
+            snapshot.close()
 
-    def begin_install(self, index: int, term: int, total_bytes: int, image_id: int) -> Installation:
+    def begin_install(self, index: int, term: int, total_bytes: int, snapshot_id: int) -> Installation:
         """Begin to receive a snapshot. If another one is being received, it is abandoned.
 
         Raises:
@@ -427,14 +430,14 @@ class Journal(SegmentedLog):
         """
         self._check_usable()
         if index <= self.checkpoint_index:
-            raise LogRangeError(f"an image at {index}, the checkpoint is at {self.checkpoint_index}")
+            raise LogRangeError(f"a snapshot at {index}, the checkpoint is at {self.checkpoint_index}")
         self.abandon_install()
         self._newest_generation += 1
         self._installation = Installation(
             self._files,
             self._directory.generation(self._newest_generation),
             self._owner,
-            Announced(index, term, total_bytes, image_id),
+            Announced(index, term, total_bytes, snapshot_id),
             adopt=self._adopt,
             ended=self._install_ended,
         )
@@ -468,7 +471,7 @@ class Journal(SegmentedLog):
         if self._has_entry(installation.index, installation.term):
             return False
         if installation.term > self.current_term:
-            raise LogRangeError(f"an image of term {installation.term} in {self.current_term}")
+            raise LogRangeError(f"a snapshot of term {installation.term} in {self.current_term}")
         with self.limit_sync(), self._write_lock, self._checkpoint_lock:
             switched = False
             try:
@@ -484,7 +487,7 @@ class Journal(SegmentedLog):
         if self._batch is not None:
             self._batch.cancelled = True
         self._drop_checkpoint_job()
-        self._close_images()
+        self._close_snapshots()
         self._writer.close()
         self._reader.close()
         self._leftovers.add(self._path)
@@ -512,6 +515,6 @@ class Journal(SegmentedLog):
     def _segment_named(self) -> None:
         self._directory.commit_current()
 
-    def _cut_floor(self) -> int:
+    def _truncation_floor(self) -> int:
         job = self._checkpoint_job.index if self._checkpoint_job is not None else 0
         return max(self.checkpoint_index, job, self.first - 1, self._committed)

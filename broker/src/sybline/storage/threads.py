@@ -58,7 +58,7 @@ class Worker:
         self._edge = edge
         self._clock = clock
         self._then = then
-        self._under_way = 0
+        self._jobs_running = 0
         self._idle = asyncio.Event()
         self._idle.set()
         self.seconds_taken = 0.0  # duration of the latest job
@@ -67,7 +67,7 @@ class Worker:
 
     @property
     def is_busy(self) -> bool:
-        return self._under_way > 0
+        return self._jobs_running > 0
 
     def start(self, run: Callable[[], object], done: Callable[[], None], *, is_awaited: bool = False) -> None:
         """Call `run` in the thread, then `done` on the loop. If `run` fails, the member stops.
@@ -75,7 +75,7 @@ class Worker:
         If the work is awaited, and the last one was quick, the loop waits QUICK_S for its end, because that costs less
         than another turn of the loop. `done` is then called before this returns.
         """
-        self._under_way += 1
+        self._jobs_running += 1
         self._idle.clear()
         work = _Work(run, done, is_awaited=is_awaited and self.seconds_taken < QUICK_S)
         self._started.put(work)
@@ -115,7 +115,7 @@ class Worker:
         if work.is_over:
             return
         work.is_over = True
-        self._under_way -= 1
+        self._jobs_running -= 1
         if not self._edge.is_broken:
             with self._edge:
                 if work.error is not None:
@@ -123,11 +123,11 @@ class Worker:
                 self.seconds_taken = work.seconds
                 work.done()
                 self._then()
-        if not self._under_way:  # `done` may have started more work
+        if not self._jobs_running:  # `done` may have started more work
             self._idle.set()
 
 
-class LoopWatch:
+class LoopWatchdog:
     """A watchdog that stops the member if its event loop blocks on the disk, where it would hang silently."""
 
     def __init__(self, edge: FailStopEdge) -> None:
@@ -178,8 +178,8 @@ class StorageThreads:
         self.syncs = Worker("log-sync", edge=edge, clock=clock, then=synced)
         self.files = Worker("checkpoint", edge=edge, clock=clock, then=written)
         self._readers = ThreadPoolExecutor(limits.READ_AHEAD_THREADS, "read-ahead")
-        self._loop_watch = LoopWatch(edge)
-        journal.limit_sync = self._loop_watch.limit
+        self._loop_watchdog = LoopWatchdog(edge)
+        journal.limit_sync = self._loop_watchdog.limit
 
     def is_full(self) -> bool:
         """Return whether the next segment cannot be allocated. Each call retries the allocation."""
@@ -230,4 +230,4 @@ class StorageThreads:
         self.syncs.close()
         self.files.close()
         self._readers.shutdown(cancel_futures=True)
-        self._loop_watch.close()
+        self._loop_watchdog.close()

@@ -16,8 +16,8 @@ from sybline.membership.configuration import (
     static_configuration,
 )
 from sybline.replication.calls.administration import (
-    AnyAnswer,
     AnyCall,
+    AnyResponse,
     CallLost,
     ChangeCall,
     ChangeMade,
@@ -32,7 +32,7 @@ from sybline.replication.calls.administration import (
     ViewCall,
 )
 from sybline.replication.interface import Membership, MemberView
-from sybline.replication.raft.messages import BadFrame, LeaderAnswer, LeaderCall, decode, encode
+from sybline.replication.raft.messages import BadFrame, LeaderCall, LeaderResponse, decode, encode
 
 CONFIGURATION: Configuration = static_configuration((1, 2, 3))
 VIEW = Membership(
@@ -54,7 +54,7 @@ CALLS: list[AnyCall] = [
     ChangeCall(Remove(1), 5, True),
     ChangeCall(UpdateAddress(2, "[::1]:1"), 6, False),
 ]
-ANSWERS: list[AnyAnswer] = [
+ANSWERS: list[AnyResponse] = [
     ChangeMade(CONFIGURATION),
     ChangeNotMade(ChangeReason.NOT_CAUGHT_UP, "it lacks 5 entries"),
     ChangeUnknown(),
@@ -86,8 +86,8 @@ class Bench:
 
     def _to_one(self, _peer: int, kind: int, body: bytes) -> bool:
         answer = decode(kind, body)
-        assert isinstance(answer, LeaderAnswer)
-        self.one.answered(2, answer)
+        assert isinstance(answer, LeaderResponse)
+        self.one.on_response(2, answer)
         return True
 
 
@@ -99,7 +99,7 @@ async def test_a_question_arrives_as_it_was_asked(call: AnyCall) -> None:
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=lambda answer: type(answer).__name__)
-async def test_an_answer_arrives_as_it_was_given(answer: AnyAnswer) -> None:
+async def test_an_answer_arrives_as_it_was_given(answer: AnyResponse) -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
@@ -138,11 +138,11 @@ async def test_an_answer_of_another_member_is_ignored() -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
-    _, body = encode(LeaderAnswer(100, b""))
-    good = LeaderAnswer(100, b"\x81\xa4type\xabnot leading")
-    bench.one.answered(3, good)
+    _, body = encode(LeaderResponse(100, b""))
+    good = LeaderResponse(100, b"\x81\xa4type\xabnot leading")
+    bench.one.on_response(3, good)
     assert not future.done()
-    bench.one.answered(2, good)
+    bench.one.on_response(2, good)
     assert await future == NotLeading()
     assert body[:8] == (100).to_bytes(8, "little")
 
@@ -174,7 +174,7 @@ async def test_nonsense_is_a_bad_frame(body: bytes) -> None:
     with pytest.raises(BadFrame):
         bench.two.asked(1, LeaderCall(1, body))
     with pytest.raises(BadFrame):
-        bench.one.answered(2, LeaderAnswer(100, body))
+        bench.one.on_response(2, LeaderResponse(100, body))
 
 
 def test_an_overlong_question_is_a_bad_frame() -> None:

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.replication.calls.codec import UnknownFormat, decode_header, encode_request
 from sybline.replication.calls.leader_route import Intake
 from sybline.replication.counters import Counters
-from sybline.replication.raft.messages import Obstacle, ProposeRefused, decode
+from sybline.replication.raft.messages import Obstacle, ProposeRejected, decode
 from sybline.state_machine.commands import Caller, Enqueue, Tick
 
 
@@ -27,7 +27,7 @@ class Bench:
 
     def _send(self, peer: int, kind: int, body: bytes) -> bool:
         refusal = decode(kind, body)
-        assert isinstance(refusal, ProposeRefused)
+        assert isinstance(refusal, ProposeRejected)
         self.told.append((peer, refusal.origin, refusal.sequence, Obstacle(refusal.obstacle)))
         return True
 

@@ -91,7 +91,7 @@ class Ticker:
     def poll(self, now_s: float, log_now_ms: int) -> float:
         """Do what the leader does in a turn, and return when it checks again."""
         self.proposed += self.source.is_due(now_s, log_now_ms)
-        return self.source.next_look_s
+        return self.source.next_check_s
 
 
 def test_a_tick_is_never_proposed_before_something_is_due() -> None:

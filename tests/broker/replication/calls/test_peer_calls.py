@@ -16,18 +16,18 @@ from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
 from sybline.replication.pressure import Pressure, Resource, Shortage
-from sybline.replication.raft.gathering import Gathering
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
     NOTE_BYTES_MAX,
+    AlarmReport,
     Append,
     BadFrame,
     Message,
     Obstacle,
     Propose,
-    ProposeRefused,
+    ProposeRejected,
     ReadIndexReply,
     ReadIndexRequest,
-    ShortageReport,
     TimeoutNow,
     decode,
     encode,
@@ -56,7 +56,7 @@ class FakeNode:
         self.links: list[tuple[str, int]] = []
         self.error: BaseException | None = None
         self.is_news = True
-        self.is_gathering = False
+        self.is_lingering = False
 
     def receive(self, peer: int, message: Message) -> bool:
         if self.error is not None:
@@ -67,7 +67,7 @@ class FakeNode:
     def propose(self, payload: bytes, refused: Callable[[Obstacle], None]) -> None:
         self.appended.append((payload, refused))
 
-    def caller_came(self, _peer: int) -> None: ...
+    def on_caller_waiting(self, _peer: int) -> None: ...
 
     def read_index(self, done: Callable[[int | None], None]) -> None:
         self.reads.append(done)
@@ -110,8 +110,8 @@ class Bench:
             wire=self.wire,
             intake=intake,
             counters=self.counters,
-            answer_note=lambda note: b"to " + note,
-            gathering=Gathering(GATHER_S, self.monotonic_s),
+            serve_note=lambda note: b"to " + note,
+            group_commit=GroupCommit(GATHER_S, self.monotonic_s),
         )
         self.proposals = Proposals(
             origin=ORIGIN,
@@ -154,14 +154,14 @@ class Bench:
 
     def propose(self) -> Recorder:
         answer = Recorder()
-        self.proposals.add(Tick(), deadline_s=30, answer=answer)
-        if not self.route.is_gathering:
+        self.proposals.add(Tick(), deadline_s=30, future=answer)
+        if not self.route.is_lingering:
             self.turn()
         return answer
 
     def propose_in_one_turn(self, commands: int) -> None:
         for _ in range(commands):
-            self.proposals.add(Tick(), deadline_s=30, answer=Recorder())
+            self.proposals.add(Tick(), deadline_s=30, future=Recorder())
         self.turn()
 
     def answer(self, commands: int) -> None:
@@ -172,7 +172,7 @@ class Bench:
 
     def read(self, note: bytes = b"") -> Recorder:
         answer = Recorder()
-        self.reads.add(note=note, deadline_s=30, answer=answer)
+        self.reads.add(note=note, deadline_s=30, future=answer)
         self.turn()
         return answer
 
@@ -240,11 +240,11 @@ def test_what_a_message_breaks_ends_the_member_and_later_frames_are_ignored(benc
 
 
 def test_what_peers_report_to_be_short_of_is_believed(bench: Bench) -> None:
-    bench.frame(ShortageReport(disk=True, memory=False), peer=PEER)
+    bench.frame(AlarmReport(disk=True, memory=False), peer=PEER)
     assert bench.pressure.shortage(PEER) == Shortage(PEER, Resource.DISK)
-    bench.frame(ShortageReport(disk=False, memory=True), peer=PEER)
+    bench.frame(AlarmReport(disk=False, memory=True), peer=PEER)
     assert bench.pressure.shortage(PEER) == Shortage(PEER, Resource.MEMORY)
-    bench.frame(ShortageReport(disk=False, memory=False), peer=PEER)
+    bench.frame(AlarmReport(disk=False, memory=False), peer=PEER)
     assert bench.pressure.shortage(PEER) is None
 
 
@@ -264,9 +264,9 @@ def test_a_follower_forwards_and_hears_of_a_refusal(bench: Bench) -> None:
     answer = bench.propose()
     ((peer, message),) = bench.wire.sent
     assert (peer, type(message)) == (PEER, Propose)
-    bench.frame(ProposeRefused(ORIGIN + 1, 1, Obstacle.TOO_MANY))
+    bench.frame(ProposeRejected(ORIGIN + 1, 1, Obstacle.TOO_MANY))
     assert not answer.done()  # it was meant for an earlier process of this member
-    bench.frame(ProposeRefused(ORIGIN, 1, Obstacle.TOO_MANY))
+    bench.frame(ProposeRejected(ORIGIN, 1, Obstacle.TOO_MANY))
     assert answer.done()
 
 
@@ -306,17 +306,17 @@ def test_a_full_disk_of_the_leader_is_named_to_the_caller(bench: Bench, leader: 
         ((_, refused),) = bench.node.appended
         refused(Obstacle.DISK_FULL)
     else:
-        bench.frame(ProposeRefused(ORIGIN, 1, Obstacle.DISK_FULL))
+        bench.frame(ProposeRejected(ORIGIN, 1, Obstacle.DISK_FULL))
     assert isinstance(answer.outcome, DiskFull)
     assert answer.outcome.member == leader
 
 
 def test_refusals_are_understood_by_members_that_know_fewer_or_more_reasons(bench: Bench) -> None:
-    _, body = encode(ProposeRefused(ORIGIN, 1, Obstacle.DISK_FULL))
+    _, body = encode(ProposeRejected(ORIGIN, 1, Obstacle.DISK_FULL))
     assert struct.unpack("<QQ?", body) == (ORIGIN, 1, True), "an older one reads overload"
     bench.lead(PEER)
     answer = bench.propose()
-    bench.frame(ProposeRefused(ORIGIN, 1, 200))
+    bench.frame(ProposeRejected(ORIGIN, 1, 200))
     assert type(answer.outcome) is Overloaded
 
 
@@ -324,7 +324,7 @@ def test_a_command_that_is_definitely_not_appended_is_refused_to_its_peer(bench:
     bench.frame(Propose(encode_request(8, 5, 0, Tick())), peer=3)
     ((_, refused),) = bench.node.appended
     refused(Obstacle.NOT_LEADING)
-    assert bench.wire.sent == [(3, ProposeRefused(8, 5, Obstacle.NOT_LEADING))]
+    assert bench.wire.sent == [(3, ProposeRejected(8, 5, Obstacle.NOT_LEADING))]
 
 
 def test_a_new_connection_to_the_leader_gets_everything_again(bench: Bench) -> None:

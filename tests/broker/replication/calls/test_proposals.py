@@ -34,7 +34,7 @@ class Bench:
 
     def add(self, *, deadline_s: float = 30.0) -> tuple[int, Recorder]:
         answer = Recorder()
-        return self.proposals.add(Tick(), deadline_s=deadline_s, answer=answer), answer
+        return self.proposals.add(Tick(), deadline_s=deadline_s, future=answer), answer
 
     def open_route(self) -> None:
         self.proposals.route_changed(is_open=True)
@@ -104,7 +104,7 @@ def test_a_refused_command_ends_before_the_deadline_too(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=4)
     bench.pass_time(2)
-    bench.proposals.refused(sequence, None)
+    bench.proposals.rejected(sequence, None)
     bench.close_route()
     bench.pass_time(1.7)
     assert isinstance(answer.outcome, NoLeader)
@@ -143,7 +143,7 @@ def test_once_handed_over_the_outcome_at_the_deadline_is_unknown(bench: Bench) -
 def test_a_refused_proposal_is_offered_again_and_may_still_succeed(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
-    bench.proposals.refused(sequence, None)
+    bench.proposals.rejected(sequence, None)
     bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
     assert bench.sequences_sent() == [sequence, sequence]
     bench.proposals.applied(sequence, Done())
@@ -156,11 +156,11 @@ def test_what_was_only_ever_refused_is_definitely_not_applied(bench: Bench) -> N
     for _ in range(400):
         if answer.done():
             break
-        bench.proposals.refused(sequence, None)
+        bench.proposals.rejected(sequence, None)
         bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
         if not answer.done() and bench.sequences_sent()[-1] == sequence:
             continue
-    bench.proposals.refused(sequence, None)
+    bench.proposals.rejected(sequence, None)
     bench.pass_time(limits.LEADER_WAIT_S)
     assert isinstance(answer.outcome, NoLeader)
 
@@ -170,7 +170,7 @@ def test_a_refusal_does_not_make_an_earlier_unknown_hand_over_definite(bench: Be
     sequence, answer = bench.add(deadline_s=10)
     bench.close_route()
     bench.open_route()  # the second hand-over; the first may be in the old leader's log
-    bench.proposals.refused(sequence, Overloaded("too many"))
+    bench.proposals.rejected(sequence, Overloaded("too many"))
     assert answer.outcome is None
     bench.close_route()
     bench.pass_time(10.1)
@@ -180,7 +180,7 @@ def test_a_refusal_does_not_make_an_earlier_unknown_hand_over_definite(bench: Be
 def test_an_overloaded_leader_is_reported_at_once(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
-    bench.proposals.refused(sequence, Overloaded("too many"))
+    bench.proposals.rejected(sequence, Overloaded("too many"))
     assert isinstance(answer.outcome, Overloaded)
     assert len(bench.proposals) == 0
 
@@ -188,12 +188,12 @@ def test_an_overloaded_leader_is_reported_at_once(bench: Bench) -> None:
 def test_the_bound_on_pending_bytes_refuses_at_once_and_frees_again(bench: Bench) -> None:
     command = Enqueue(Caller("u", b"c" * 16), ("k",), (), b"x" * (4 * limits.MIB))
     for _ in range(15):
-        bench.proposals.add(command, deadline_s=30, answer=Recorder())
+        bench.proposals.add(command, deadline_s=30, future=Recorder())
     with pytest.raises(Overloaded):
-        bench.proposals.add(command, deadline_s=30, answer=Recorder())
+        bench.proposals.add(command, deadline_s=30, future=Recorder())
     assert 0 < bench.proposals.pending_bytes <= limits.PENDING_PROPOSAL_BYTES_MAX
     bench.proposals.drop(1)
-    bench.proposals.add(command, deadline_s=30, answer=Recorder())
+    bench.proposals.add(command, deadline_s=30, future=Recorder())
 
 
 def test_a_deadline_that_has_passed_is_not_proposed(bench: Bench) -> None:
@@ -264,5 +264,5 @@ def test_poll_asks_to_be_called_at_the_next_event(bench: Bench) -> None:
     bench.add(deadline_s=7)
     assert bench.proposals.poll(bench.now_s) == bench.now_s + 7
     sequence, _ = bench.add(deadline_s=20)
-    bench.proposals.refused(sequence, None)
+    bench.proposals.rejected(sequence, None)
     assert bench.proposals.poll(bench.now_s) == bench.now_s + limits.REFUSED_RETRY_S

@@ -26,7 +26,7 @@ class Bench:
 
     def add(self, note: bytes = b"", *, deadline_s: float = 30.0) -> Recorder:
         answer = Recorder()
-        self.reads.add(note=note, deadline_s=deadline_s, answer=answer)
+        self.reads.add(note=note, deadline_s=deadline_s, future=answer)
         return answer
 
     def apply(self, index: int) -> None:
@@ -47,7 +47,7 @@ def test_barriers_of_one_turn_share_a_request(bench: Bench) -> None:
     answers = [bench.add() for _ in range(100)]
     bench.reads.flush()
     assert len(bench.asked) == 1
-    bench.reads.answered(bench.asked[0][0], 5, b"")
+    bench.reads.on_response(bench.asked[0][0], 5, b"")
     assert {answer.outcome for answer in answers} == {b""}
     assert len(bench.reads) == 0
 
@@ -58,7 +58,7 @@ def test_a_barrier_that_comes_after_the_request_left_needs_its_own(bench: Bench)
     late = bench.add()
     bench.reads.flush()
     assert len(bench.asked) == 2
-    bench.reads.answered(bench.asked[0][0], 5, b"")
+    bench.reads.on_response(bench.asked[0][0], 5, b"")
     assert early.done()
     assert not late.done()
 
@@ -66,7 +66,7 @@ def test_a_barrier_that_comes_after_the_request_left_needs_its_own(bench: Bench)
 def test_a_barrier_returns_only_when_the_index_is_applied_here(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
-    bench.reads.answered(bench.asked[0][0], 7, b"")
+    bench.reads.on_response(bench.asked[0][0], 7, b"")
     bench.apply(6)
     assert not answer.done()
     bench.apply(8)
@@ -78,17 +78,17 @@ def test_notes_are_not_shared_and_their_answers_come_back(bench: Bench) -> None:
     bench.reads.flush()
     assert [note for _, note in bench.asked] == [b"", b"a", b"b"]
     for number, note in bench.asked:
-        bench.reads.answered(number, 1, note.upper())
+        bench.reads.on_response(number, 1, note.upper())
     assert (plain.outcome, first.outcome, second.outcome) == (b"", b"A", b"B")
 
 
 def test_a_refused_request_is_repeated_until_five_seconds_have_passed(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
-    bench.reads.answered(bench.asked[-1][0], None, b"")
+    bench.reads.on_response(bench.asked[-1][0], None, b"")
     bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
     assert len(bench.asked) == 2
-    bench.reads.answered(bench.asked[-1][0], None, b"")
+    bench.reads.on_response(bench.asked[-1][0], None, b"")
     bench.pass_time(limits.LEADER_WAIT_S)
     assert isinstance(answer.outcome, NoLeader)
     assert len(bench.reads) == 0
@@ -99,7 +99,7 @@ def test_a_read_that_fails_does_so_before_its_callers_deadline(bench: Bench, lea
     answer = bench.add(deadline_s=2)
     bench.reads.flush()
     if leader_confirms:
-        bench.reads.answered(bench.asked[0][0], 99, b"")
+        bench.reads.on_response(bench.asked[0][0], 99, b"")
     bench.pass_time(1.78)
     assert not answer.done()
     bench.pass_time(0.04)
@@ -109,7 +109,7 @@ def test_a_read_that_fails_does_so_before_its_callers_deadline(bench: Bench, lea
 def test_a_member_that_lags_says_so_after_five_seconds(bench: Bench) -> None:
     answer = bench.add(deadline_s=30)
     bench.reads.flush()
-    bench.reads.answered(bench.asked[0][0], 99, b"")
+    bench.reads.on_response(bench.asked[0][0], 99, b"")
     bench.pass_time(limits.LEADER_WAIT_S - 0.01)
     assert not answer.done()
     bench.pass_time(0.02)
@@ -126,20 +126,20 @@ def test_a_leader_change_asks_the_new_leader(bench: Bench) -> None:
     bench.reads.route_changed(is_open=True)
     assert len(bench.asked) == 3
     for number, _ in bench.asked[1:]:
-        bench.reads.answered(number, 5, b"")
+        bench.reads.on_response(number, 5, b"")
     assert (answer.outcome, late.outcome) == (b"", b"")
 
 
 def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
     answer = Recorder()
-    number = bench.reads.add(note=b"", deadline_s=9, answer=answer)
+    number = bench.reads.add(note=b"", deadline_s=9, future=answer)
     bench.reads.drop(number, answer)
     assert len(bench.reads) == 0
     bench.reads.flush()
     assert bench.asked == []
     fresh = bench.add()
     bench.reads.flush()
-    bench.reads.answered(bench.asked[0][0], 1, b"")
+    bench.reads.on_response(bench.asked[0][0], 1, b"")
     assert fresh.outcome == b""
 
 

@@ -7,7 +7,7 @@ import pytest
 from sybline.errors import MembersTooOld
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import MachineState
-from sybline.replication.calls.state_version import LOOK_S, StateVersion, held_back_because
+from sybline.replication.calls.state_version import CHECK_INTERVAL_S, StateVersion, held_back_because
 from sybline.replication.counters import Counters
 from sybline.state_machine.commands import Command, RaiseVersion
 from sybline.state_machine.machine import StateMachine
@@ -40,10 +40,10 @@ def test_the_leader_raises_the_version_once_all_members_know_it() -> None:
     case.members.known_versions = {3: 1}
     assert case.version.to_raise(0.0) is None
     case.members.known_versions = {}
-    assert case.version.to_raise(LOOK_S / 2) is None, "it looks now and then only"
-    assert case.version.to_raise(LOOK_S) == 2
+    assert case.version.to_raise(CHECK_INTERVAL_S / 2) is None, "it looks now and then only"
+    assert case.version.to_raise(CHECK_INTERVAL_S) == 2
     case.raise_version()
-    assert case.version.to_raise(10 * LOOK_S) is None
+    assert case.version.to_raise(10 * CHECK_INTERVAL_S) is None
 
 
 def test_a_member_that_is_not_connected_may_come_back_with_an_older_program() -> None:

@@ -5,28 +5,28 @@ from typing import Any
 
 import pytest
 
-from sybline.membership.admission import Introduction, Refusal, RefusalKind
+from sybline.membership.admission import Introduction, Rejection, RejectionKind
 from sybline.replication.peers.handshake import (
     NONCE_BYTES,
     Frames,
     Handshake,
     HandshakeKind,
-    HandshakeRefused,
+    HandshakeRejected,
     Judge,
+    RejectedByPeer,
     Side,
-    ToldRefused,
 )
 from sybline.storage.identity import Identity
 
 _nonces = itertools.count(1)
-STRANGE = Refusal(RefusalKind.REMOVED, "no member any more")
+STRANGE = Rejection(RejectionKind.REMOVED, "no member any more")
 
 
-def everybody(_peer: Introduction) -> Refusal | None:
+def everybody(_peer: Introduction) -> Rejection | None:
     return None
 
 
-def nobody(_peer: Introduction) -> Refusal | None:
+def nobody(_peer: Introduction) -> Rejection | None:
     return STRANGE
 
 
@@ -99,11 +99,11 @@ def test_a_refused_member_is_told_the_reason_after_the_proofs() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     (proof,) = dialer.received(*answer)
-    with pytest.raises(HandshakeRefused, match="no member any more") as refused:
+    with pytest.raises(HandshakeRejected, match="no member any more") as refused:
         acceptor.received(*proof)
     own_proof, refusal = refused.value.frames
     dialer.received(*own_proof)
-    with pytest.raises(ToldRefused) as told:
+    with pytest.raises(RejectedByPeer) as told:
         dialer.received(*refusal)
     assert (told.value.member, told.value.refusal) == (1, STRANGE)
     assert (dialer.is_done, acceptor.is_done) == (False, False)
@@ -115,9 +115,9 @@ def test_the_dialer_judges_too() -> None:
     (answer,) = acceptor.received(*hello)
     (proof,) = dialer.received(*answer)
     own_proof, _welcome = acceptor.received(*proof)
-    with pytest.raises(HandshakeRefused) as refused:
+    with pytest.raises(HandshakeRejected) as refused:
         dialer.received(*own_proof)
-    with pytest.raises(ToldRefused) as told:
+    with pytest.raises(RejectedByPeer) as told:
         acceptor.received(*refused.value.frames[0])
     assert told.value.refusal == STRANGE
     assert (dialer.is_done, acceptor.is_done) == (False, False)
@@ -128,9 +128,9 @@ def test_a_refusal_before_the_proof_is_not_believed() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     dialer.received(*answer)
-    with pytest.raises(HandshakeRefused) as refused:
-        dialer.received(HandshakeKind.REFUSED, bytes([RefusalKind.LOST_DISK]) + b"go away")
-    assert not isinstance(refused.value, ToldRefused)
+    with pytest.raises(HandshakeRejected) as refused:
+        dialer.received(HandshakeKind.REFUSED, bytes([RejectionKind.LOST_DISK]) + b"go away")
+    assert not isinstance(refused.value, RejectedByPeer)
 
 
 def test_a_welcome_before_the_proof_is_out_of_place() -> None:
@@ -138,7 +138,7 @@ def test_a_welcome_before_the_proof_is_out_of_place() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     dialer.received(*answer)
-    with pytest.raises(HandshakeRefused, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="out of place"):
         dialer.received(HandshakeKind.WELCOME, b"")
 
 
@@ -179,7 +179,7 @@ def test_members_of_both_releases_agree_on_a_secret_with_a_line_break(upgraded: 
 def test_a_member_that_does_not_belong_here_is_refused_with_a_reason(
     dialer: Handshake, acceptor: Handshake, reason: str
 ) -> None:
-    with pytest.raises(HandshakeRefused, match=reason):
+    with pytest.raises(HandshakeRejected, match=reason):
         talk(dialer, acceptor)
     assert not (dialer.is_done and acceptor.is_done)
     assert not acceptor.is_done
@@ -192,7 +192,7 @@ def test_the_side_that_was_dialled_proves_nothing_to_a_stranger() -> None:
     (answer,) = acceptor.received(*hello)
     assert answer[0] is HandshakeKind.HELLO
     (guess,) = stranger.received(*answer)
-    with pytest.raises(HandshakeRefused):
+    with pytest.raises(HandshakeRejected):
         acceptor.received(*guess)
 
 
@@ -201,7 +201,7 @@ def test_a_dialer_accepts_no_peer_without_the_secret() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     dialer.received(*answer)
-    with pytest.raises(HandshakeRefused, match="secret"):
+    with pytest.raises(HandshakeRejected, match="secret"):
         dialer.received(HandshakeKind.PROOF, b"\0" * 32)
     assert not dialer.is_done
 
@@ -213,7 +213,7 @@ def test_a_proof_of_another_connection_is_worth_nothing() -> None:
     (proof,) = recorded.received(*answer)
     again = side(1)
     again.received(*hello)
-    with pytest.raises(HandshakeRefused, match="secret"):
+    with pytest.raises(HandshakeRejected, match="secret"):
         again.received(*proof)
 
 
@@ -222,20 +222,20 @@ def test_a_members_own_proof_thrown_back_is_worth_nothing() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     (proof,) = dialer.received(*answer)
-    with pytest.raises(HandshakeRefused, match="secret"):
+    with pytest.raises(HandshakeRejected, match="secret"):
         dialer.received(*proof)
 
 
 @pytest.mark.parametrize("body", [b"", b"x", b"\0" * 92, b"GET / HTTP/1.1\r\n" * 8])
 def test_a_stranger_gets_no_answer_at_all(body: bytes) -> None:
-    with pytest.raises(HandshakeRefused) as caught:
+    with pytest.raises(HandshakeRejected) as caught:
         side(1).received(HandshakeKind.HELLO, body)
     assert caught.value.frames == []
 
 
 @pytest.mark.parametrize("kind", [0, 2, 4, 200])
 def test_only_the_frame_that_is_due_is_taken(kind: int) -> None:
-    with pytest.raises(HandshakeRefused, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="out of place"):
         side(1).received(kind, b"")
 
 
@@ -243,13 +243,13 @@ def test_a_second_hello_is_out_of_place() -> None:
     acceptor = side(1)
     (hello,) = side(3, dials=1).first_frames()
     acceptor.received(*hello)
-    with pytest.raises(HandshakeRefused, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="out of place"):
         acceptor.received(*hello)
 
 
 def test_the_reason_of_the_other_side_is_made_harmless_for_the_log() -> None:
     kind, body = HandshakeKind.REFUSED, b"\0because\n\x1b[31m of " + b"x" * 5_000
-    with pytest.raises(HandshakeRefused) as caught:
+    with pytest.raises(HandshakeRejected) as caught:
         side(3, dials=1).received(kind, body)
     text = str(caught.value)
     assert "because??[31m of" in text

@@ -2,22 +2,22 @@
 
 import pytest
 
-from sybline.membership.admission import Refusal, RefusalKind
+from sybline.membership.admission import Rejection, RejectionKind
 from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.util.fail_stop import FailStopEdge
 from tests.support.node_table import Table, formed
 
-REMOVED = Refusal(RefusalKind.REMOVED, "no member any more")
-LOST_DISK = Refusal(RefusalKind.LOST_DISK, "your disk is empty")
+REMOVED = Rejection(RejectionKind.REMOVED, "no member any more")
+LOST_DISK = Rejection(RejectionKind.LOST_DISK, "your disk is empty")
 
 
-def peer_directory(table: Table, member: int, *, is_proven: bool) -> PeerDirectory:
+def peer_directory(table: Table, member: int, *, is_authenticated: bool) -> PeerDirectory:
     return PeerDirectory(
         node=table.nodes[member],
         journal=table.journals[member],
         name="",
         addresses={},
-        is_proven=is_proven,
+        is_authenticated=is_authenticated,
         state_version=lambda: 1,
         edge=FailStopEdge(pytest.fail),
         wake=lambda: None,
@@ -27,16 +27,16 @@ def peer_directory(table: Table, member: int, *, is_proven: bool) -> PeerDirecto
 def test_where_nothing_is_proved_a_stranger_cannot_tell_a_lone_member_that_it_was_removed() -> None:
     table = Table(1)
     table.nodes[1].tick()
-    peer_directory(table, 1, is_proven=False).refused_by(9, REMOVED)
+    peer_directory(table, 1, is_authenticated=False).rejected_by(9, REMOVED)
     assert not table.nodes[1].is_removed
 
 
 def test_where_nothing_is_proved_a_stranger_cannot_end_a_blank_member_either() -> None:
-    peer_directory(Table(1), 1, is_proven=False).refused_by(9, LOST_DISK)  # FailStop would fail it
+    peer_directory(Table(1), 1, is_authenticated=False).rejected_by(9, LOST_DISK)  # FailStop would fail it
 
 
-@pytest.mark.parametrize(("by", "is_proven"), [(2, False), (9, True)])
-def test_a_known_or_proved_member_is_believed_that_this_one_was_removed(by: int, is_proven: bool) -> None:
+@pytest.mark.parametrize(("by", "is_authenticated"), [(2, False), (9, True)])
+def test_a_known_or_proved_member_is_believed_that_this_one_was_removed(by: int, is_authenticated: bool) -> None:
     table = formed(1, 2, 3)
-    peer_directory(table, 1, is_proven=is_proven).refused_by(by, REMOVED)
+    peer_directory(table, 1, is_authenticated=is_authenticated).rejected_by(by, REMOVED)
     assert table.nodes[1].is_removed

@@ -14,9 +14,9 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.addresses import host_and_port
-from sybline.membership.admission import Introduction, Refusal, RefusalKind
+from sybline.membership.admission import Introduction, Rejection, RejectionKind
 from sybline.replication.counters import Counters
-from sybline.replication.peers import rare_warnings
+from sybline.replication.peers import rate_limited_warnings as rare_warnings
 from sybline.replication.peers import transport as transport_module
 from sybline.replication.peers.handshake import HandshakeKind
 from sybline.replication.peers.peer_connection import PeerConnection
@@ -56,15 +56,15 @@ class OpenGate:
 
     def __init__(self, member: int) -> None:
         self._member = member
-        self.told_by: list[tuple[int, Refusal]] = []
+        self.told_by: list[tuple[int, Rejection]] = []
 
     def introduction(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
-    def judge(self, peer: Introduction) -> Refusal | None:
+    def judge(self, peer: Introduction) -> Rejection | None:
         return None
 
-    def refused_by(self, member: int, refusal: Refusal) -> None:
+    def rejected_by(self, member: int, refusal: Rejection) -> None:
         self.told_by.append((member, refusal))
 
 
@@ -261,7 +261,7 @@ async def test_strangers_do_not_fill_the_log_whatever_they_say(
 async def test_strangers_do_not_keep_from_the_log_why_a_member_refuses_this_one(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    why = Refusal(RefusalKind.LOST_DISK, "your disk is empty")
+    why = Rejection(RejectionKind.LOST_DISK, "your disk is empty")
     monkeypatch.setattr(OpenGate, "judge", lambda gate, _: why if gate._member == 1 else None)
     with capture_logs() as lines:
         async with listening(3, ports) as three:

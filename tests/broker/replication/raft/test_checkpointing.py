@@ -44,7 +44,7 @@ class FollowersThatLag(Replicator):
 
     lags = False
 
-    def feeds_before(self, _index: int) -> bool:
+    def is_replicating_before(self, _index: int) -> bool:
         return self.lags
 
 

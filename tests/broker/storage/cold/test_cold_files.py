@@ -338,7 +338,7 @@ def test_files_that_an_open_image_holds_cause_no_checkpoint_after_the_other() ->
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)
     checkpoint_only_when_wanted(broker)
-    image = broker.journal.open_image()
+    image = broker.journal.open_snapshot()
     assert image is not None
     broker.settle(sorted(set(positions) - set(positions[::20])))
     checkpoints = set()

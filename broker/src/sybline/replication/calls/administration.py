@@ -19,7 +19,7 @@ from sybline.membership.configuration import ChangeReason, ChangeRefused, Config
 from sybline.replication.calls.leader_route import LeaderRoute, Wire, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
-from sybline.replication.raft.messages import BadFrame, LeaderAnswer, LeaderCall
+from sybline.replication.raft.messages import BadFrame, LeaderCall, LeaderResponse
 from sybline.replication.raft.node import RaftNode
 from sybline.util.fail_stop import FailStopEdge
 
@@ -78,12 +78,12 @@ class TransferBegun(Struct, frozen=True, tag="transfer"):
 
 
 AnyCall: TypeAlias = ChangeCall | ViewCall | TransferCall
-AnyAnswer: TypeAlias = ChangeMade | ChangeNotMade | ChangeUnknown | NotLeading | LeaderView | TransferBegun
-Respond: TypeAlias = Callable[[AnyAnswer], None]
+AnyResponse: TypeAlias = ChangeMade | ChangeNotMade | ChangeUnknown | NotLeading | LeaderView | TransferBegun
+Respond: TypeAlias = Callable[[AnyResponse], None]
 
 _encode = msgspec.msgpack.Encoder().encode
 _calls: "msgspec.msgpack.Decoder[AnyCall]" = msgspec.msgpack.Decoder(AnyCall)
-_answers: "msgspec.msgpack.Decoder[AnyAnswer]" = msgspec.msgpack.Decoder(AnyAnswer)
+_responses: "msgspec.msgpack.Decoder[AnyResponse]" = msgspec.msgpack.Decoder(AnyResponse)
 
 
 class CallLost(Exception):
@@ -97,20 +97,20 @@ class LeaderCalls:
         """`first_request` is random, so that a response to an earlier process of this member matches no request."""
         self._wire = wire
         self._next_request = first_request
-        self._waiting: dict[int, tuple[int, asyncio.Future[AnyAnswer]]] = {}
-        self._in_hand: Counter[int] = Counter()  # open requests of each peer
+        self._waiting: dict[int, tuple[int, asyncio.Future[AnyResponse]]] = {}
+        self._open_requests: Counter[int] = Counter()  # open requests of each peer
 
-    def ask(self, peer: int, call: AnyCall) -> "asyncio.Future[AnyAnswer] | None":
+    def ask(self, peer: int, call: AnyCall) -> "asyncio.Future[AnyResponse] | None":
         """Send a request, or return None if not connected. The future resolves to the response or to `CallLost`."""
         request = self._next_request
         self._next_request += 1
-        answer: asyncio.Future[AnyAnswer] = asyncio.get_running_loop().create_future()
-        self._waiting[request] = (peer, answer)
+        response: asyncio.Future[AnyResponse] = asyncio.get_running_loop().create_future()
+        self._waiting[request] = (peer, response)
         if not send_message(self._wire, peer, LeaderCall(request, _encode(call))):
             del self._waiting[request]
             return None
-        answer.add_done_callback(lambda _: self._waiting.pop(request, None))
-        return answer
+        response.add_done_callback(lambda _: self._waiting.pop(request, None))
+        return response
 
     def asked(self, peer: int, message: LeaderCall) -> "tuple[AnyCall, Respond] | None":
         """Return a peer's request and the function that responds, or None if the peer has too many open requests.
@@ -119,39 +119,39 @@ class LeaderCalls:
             BadFrame: the message is not a request.
         """
         call = _decode(_calls, message.body)
-        answer = partial(self._answer, peer, message.request)
-        if self._in_hand[peer] >= limits.LEADER_CALLS_PER_PEER_MAX:
-            send_message(self._wire, peer, LeaderAnswer(message.request, _encode(NotLeading())))
+        respond = partial(self._respond, peer, message.request)
+        if self._open_requests[peer] >= limits.LEADER_CALLS_PER_PEER_MAX:
+            send_message(self._wire, peer, LeaderResponse(message.request, _encode(NotLeading())))
             return None
-        self._in_hand[peer] += 1
-        return call, answer
+        self._open_requests[peer] += 1
+        return call, respond
 
-    def answered(self, peer: int, message: LeaderAnswer) -> None:
+    def on_response(self, peer: int, message: LeaderResponse) -> None:
         """Pass a response to the caller that waits for it.
 
         Raises:
             BadFrame: the message is not a response.
         """
-        answer = _decode(_answers, message.body)
+        response = _decode(_responses, message.body)
         asked, future = self._waiting.get(message.request, (None, None))
         if future is not None and asked == peer and not future.done():
-            future.set_result(answer)
+            future.set_result(response)
 
     def disconnected(self, peer: int) -> None:
         """Fail the requests that were sent over a lost connection."""
-        for asked, answer in list(self._waiting.values()):
-            if asked == peer and not answer.done():
-                answer.set_exception(CallLost(f"the connection to member {peer} ended"))
+        for asked, response in list(self._waiting.values()):
+            if asked == peer and not response.done():
+                response.set_exception(CallLost(f"the connection to member {peer} ended"))
 
     def stop(self) -> None:
         """Fail all requests, because this member is stopping."""
-        for _, answer in list(self._waiting.values()):
-            if not answer.done():
-                answer.set_exception(CallLost("this member stops"))
+        for _, response in list(self._waiting.values()):
+            if not response.done():
+                response.set_exception(CallLost("this member stops"))
 
-    def _answer(self, peer: int, request: int, answer: AnyAnswer) -> None:
-        self._in_hand[peer] -= 1
-        send_message(self._wire, peer, LeaderAnswer(request, _encode(answer)))
+    def _respond(self, peer: int, request: int, response: AnyResponse) -> None:
+        self._open_requests[peer] -= 1
+        send_message(self._wire, peer, LeaderResponse(request, _encode(response)))
 
 
 def _decode(decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
@@ -177,11 +177,11 @@ class Administration:
         calls: LeaderCalls,
         edge: FailStopEdge,
         wake: Callable[[], None],
-        patience_s: float,
+        transfer_timeout_s: float,
     ) -> None:
         """`membership` returns this member's own view of the members.
 
-        `patience_s` is the time after which an unsuccessful leadership transfer is retried.
+        `transfer_timeout_s` is the time after which an unsuccessful leadership transfer is retried.
         """
         self._node = node
         self._route = route
@@ -190,35 +190,35 @@ class Administration:
         self._calls = calls
         self._edge = edge
         self._wake = wake
-        self._patience_s = patience_s
+        self._transfer_timeout_s = transfer_timeout_s
 
     # --- the leader's side ---
-    def serve(self, call: AnyCall, answer: Respond) -> None:
+    def serve(self, call: AnyCall, respond: Respond) -> None:
         """Serve a request as the leader. This must be called inside the fail-stop edge."""
         match call:
             case ChangeCall():
-                self._change(call, answer)
+                self._change(call, respond)
             case ViewCall():
                 self._node.read_index(
-                    lambda index: answer(NotLeading() if index is None else LeaderView(self._membership()))
+                    lambda index: respond(NotLeading() if index is None else LeaderView(self._membership()))
                 )
             case TransferCall():
                 if self._route.leader == self._node.member:
-                    answer(TransferBegun(self._transfer.begin(call.target)))
+                    respond(TransferBegun(self._transfer.begin(call.target)))
                 else:
-                    answer(NotLeading())
+                    respond(NotLeading())
         self._wake()
 
-    def _change(self, call: ChangeCall, answer: Respond) -> None:
+    def _change(self, call: ChangeCall, respond: Respond) -> None:
         def done(configuration: Configuration | None) -> None:
-            answer(ChangeUnknown() if configuration is None else ChangeMade(configuration))
+            respond(ChangeUnknown() if configuration is None else ChangeMade(configuration))
 
         try:
             self._node.change_members(call.change, expected_version=call.expected_version, force=call.force, done=done)
         except ChangeRefused as error:
-            answer(ChangeNotMade(error.reason, error.text))
+            respond(ChangeNotMade(error.reason, error.text))
         except NoLeader:
-            answer(NotLeading())
+            respond(NotLeading())
 
     # --- requests ---
     async def change(
@@ -229,20 +229,20 @@ class Administration:
         if isinstance(change, Remove) and await self._leader(ends_s) == change.id:
             # If no other member takes over, the old leader rejects the change and says why.
             await self.transfer(target=None, deadline_s=max(0.0, ends_s - self._now_s()) / 2)
-        answer = await self._ask(ChangeCall(change, expected_version, force), ends_s)
-        match answer:
+        response = await self._ask(ChangeCall(change, expected_version, force), ends_s)
+        match response:
             case ChangeMade():
-                return answer.configuration
+                return response.configuration
             case ChangeNotMade():
-                raise ChangeRefused(answer.reason, answer.text)
+                raise ChangeRefused(response.reason, response.text)
         raise OutcomeUnknown("the leader stopped leading before the change was committed")
 
     async def view(self, *, deadline_s: float) -> Membership:
         """Return the leader's view; see `ReplicatedLog.ask_leader_membership`."""
         asked_s = self._now_s()
-        answer = await self._ask(ViewCall(), asked_s + deadline_s)
-        assert isinstance(answer, LeaderView)
-        view = answer.membership
+        response = await self._ask(ViewCall(), asked_s + deadline_s)
+        assert isinstance(response, LeaderView)
+        view = response.membership
         age_s = view.view_age_s + self._now_s() - asked_s  # an upper bound, because the response took time
         return msgspec.structs.replace(view, view_age_s=age_s)
 
@@ -262,16 +262,16 @@ class Administration:
                 return False
             if leader is not None and not await self._begin_transfer(leader, target, ends_s):
                 return False
-            await self._route.leader_moves(min(left_s, self._patience_s))
+            await self._route.wait_for_leader_change(min(left_s, self._transfer_timeout_s))
         return False
 
     async def _begin_transfer(self, leader: int, target: int | None, ends_s: float) -> bool:
         """Ask the leader to start a transfer. Return False if no other member can become the leader."""
-        answer = await self._ask_once(leader, TransferCall(target), ends_s)
-        return not (isinstance(answer, TransferBegun) and not answer.begun)
+        response = await self._ask_once(leader, TransferCall(target), ends_s)
+        return not (isinstance(response, TransferBegun) and not response.begun)
 
     # --- the route to the leader ---
-    async def _ask(self, call: AnyCall, ends_s: float) -> AnyAnswer:
+    async def _ask(self, call: AnyCall, ends_s: float) -> AnyResponse:
         """Return the leader's response, retrying across leader changes until the deadline.
 
         Raises:
@@ -280,10 +280,10 @@ class Administration:
         """
         while True:
             leader = await self._leader(ends_s)
-            answer = await self._ask_once(leader, call, ends_s)
-            if answer is not None and not isinstance(answer, NotLeading):
-                return answer
-            if answer is None and isinstance(call, ChangeCall):
+            response = await self._ask_once(leader, call, ends_s)
+            if response is not None and not isinstance(response, NotLeading):
+                return response
+            if response is None and isinstance(call, ChangeCall):
                 raise OutcomeUnknown("no answer to a change came from the leader")
             await asyncio.sleep(min(RETRY_S, max(0.0, ends_s - self._now_s())))
 
@@ -300,34 +300,34 @@ class Administration:
                 raise NoLeader("no leader took the question in time")
             if leader is not None:
                 return leader
-            await self._route.leader_moves(left_s)
+            await self._route.wait_for_leader_change(left_s)
         raise NotProposed("this member stops")
 
-    async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyAnswer | None:
+    async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
         """Return the presumed leader's response, or None if none arrived; it may still have received the request."""
         if leader == self._node.member:
-            answer = self._ask_here(call)
+            response = self._ask_here(call)
         else:
             sent = self._calls.ask(leader, call)
             if sent is None:
                 return NotLeading()  # without a connection, the request was not sent
-            answer = sent
+            response = sent
         try:
             async with asyncio.timeout(max(0.0, ends_s - self._now_s())):
-                return await answer
+                return await response
         except (TimeoutError, CallLost):
             return None
 
-    def _ask_here(self, call: AnyCall) -> "asyncio.Future[AnyAnswer]":
-        answer: asyncio.Future[AnyAnswer] = asyncio.get_running_loop().create_future()
+    def _ask_here(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":
+        response: asyncio.Future[AnyResponse] = asyncio.get_running_loop().create_future()
 
-        def answered(found: AnyAnswer) -> None:
-            if not answer.done():
-                answer.set_result(found)
+        def on_response(found: AnyResponse) -> None:
+            if not response.done():
+                response.set_result(found)
 
         with self._edge:
-            self.serve(call, answered)
-        return answer
+            self.serve(call, on_response)
+        return response
 
     def _now_s(self) -> float:
         return self._node.now_s()

@@ -102,16 +102,16 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         return None
     runs: list[EnqueueRun] = []
     bodies: list[memoryview] = []
-    told = 0  # number of messages in `runs`
+    covered = 0  # number of messages in `runs`
     for number, count, size, offset in _live_parts(command, live):
-        if number > told:
-            runs.append(EnqueueRun(0, number - told, 0))
+        if number > covered:
+            runs.append(EnqueueRun(0, number - covered, 0))
         runs.append(EnqueueRun(0, count, size))
         bodies.append(command.bodies[offset : offset + count * size])
-        told = number + count
+        covered = number + count
     if not runs:
         return None
-    if told == sum(run.count for run in command.runs) and sum(map(len, bodies)) == len(command.bodies):
+    if covered == sum(run.count for run in command.runs) and sum(map(len, bodies)) == len(command.bodies):
         return payload
     kept = Enqueue(command.caller, command.routing_keys[:1], tuple(runs), memoryview(b"".join(bodies)))
     if isinstance(command, EnqueueFrame) and command.headers.sets:

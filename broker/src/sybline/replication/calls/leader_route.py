@@ -17,8 +17,15 @@ from sybline.replication.calls.codec import UnknownCommand, decode_command, deco
 from sybline.replication.calls.log_time import LogTime
 from sybline.replication.counters import Counters
 from sybline.replication.interface import NoteHook
-from sybline.replication.raft.gathering import Gathering
-from sybline.replication.raft.messages import Message, Obstacle, Propose, ProposeRefused, ReadIndexRequest, encode_parts
+from sybline.replication.raft.group_commit import GroupCommit
+from sybline.replication.raft.messages import (
+    Message,
+    Obstacle,
+    Propose,
+    ProposeRejected,
+    ReadIndexRequest,
+    encode_parts,
+)
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand
 
@@ -69,9 +76,9 @@ class Intake:
         self._count: dict[int, int] = {}  # commands in flight of each peer
         self._bytes = 0
 
-    def propose(self, payload: bytes, refused: Callable[[Obstacle], None]) -> None:
-        """Append a command of this member; `refused` is called if, and only if, it is definitely not appended."""
-        self._node.propose(stamp(payload, self._log_time.stamp_ms()), refused)
+    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+        """Append a command of this member; `rejected` is called if, and only if, it is definitely not appended."""
+        self._node.propose(stamp(payload, self._log_time.stamp_ms()), rejected)
 
     def forwarded(self, peer: int, payload: bytes) -> None:
         """Append a command of another member.
@@ -87,20 +94,20 @@ class Intake:
         try:
             command = decode_command(payload)
         except UnknownCommand:
-            self._tell_refusal(peer, number, Obstacle.UNKNOWN_COMMAND)
+            self._send_rejection(peer, number, Obstacle.UNKNOWN_COMMAND)
             return
         self._counters.forwarded_in += 1
         if not self._has_room(peer, len(payload)):
-            self._tell_refusal(peer, number, Obstacle.TOO_MANY)
+            self._send_rejection(peer, number, Obstacle.TOO_MANY)
             return
-        self._enter(number, peer, len(payload))
-        self._node.propose(stamp(payload, self._log_time.stamp_ms()), partial(self._refused, peer, number))
+        self._track(number, peer, len(payload))
+        self._node.propose(stamp(payload, self._log_time.stamp_ms()), partial(self._rejected, peer, number))
         self._taken(command)
 
     def applied(self, origin: int, sequence: int) -> None:
         """An entry was applied here, so its command is no longer in flight."""
         if self._in_flight:
-            self._leave((origin, sequence))
+            self._untrack((origin, sequence))
 
     def reset(self) -> None:
         """Leadership changed, so no forwarded command is in flight here any more."""
@@ -118,26 +125,26 @@ class Intake:
             and self._bytes + size_bytes <= limits.PENDING_PROPOSAL_BYTES_MAX
         )
 
-    def _enter(self, number: tuple[int, int], peer: int, size_bytes: int) -> None:
-        self._leave(number)  # a command that is retried after a broken connection counts once
+    def _track(self, number: tuple[int, int], peer: int, size_bytes: int) -> None:
+        self._untrack(number)  # a command that is retried after a broken connection counts once
         self._in_flight[number] = (peer, size_bytes)
         self._count[peer] = self._count.get(peer, 0) + 1
         self._bytes += size_bytes
 
-    def _leave(self, number: tuple[int, int]) -> None:
+    def _untrack(self, number: tuple[int, int]) -> None:
         entry = self._in_flight.pop(number, None)
         if entry is not None:
             peer, size_bytes = entry
             self._count[peer] -= 1
             self._bytes -= size_bytes
 
-    def _refused(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
-        self._leave(number)
-        self._tell_refusal(peer, number, obstacle)
+    def _rejected(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
+        self._untrack(number)
+        self._send_rejection(peer, number, obstacle)
 
-    def _tell_refusal(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
+    def _send_rejection(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
         self._counters.proposals_refused += 1
-        send_message(self._wire, peer, ProposeRefused(*number, obstacle))
+        send_message(self._wire, peer, ProposeRejected(*number, obstacle))
 
 
 class LeaderRoute:
@@ -150,23 +157,23 @@ class LeaderRoute:
         wire: Wire,
         intake: Intake,
         counters: Counters,
-        answer_note: NoteHook,
-        gathering: Gathering,
-        before_leaving: Callable[[], None] = lambda: None,
+        serve_note: NoteHook,
+        group_commit: GroupCommit,
+        before_forward: Callable[[], None] = lambda: None,
     ) -> None:
-        """`answer_note` is called on the leader, for the notes that are sent with a read.
+        """`serve_note` is called on the leader, for the notes that are sent with a read.
 
-        `gathering` decides when commands are forwarded. `before_leaving` is called then, and may add commands.
+        `group_commit` decides when commands are forwarded. `before_forward` is called then, and may add commands.
         """
         self._node = node
         self._wire = wire
         self._intake = intake
         self._counters = counters
-        self._answer_note = answer_note
-        self._gathering = gathering
-        self._before_leaving = before_leaving
-        self._leaving: list[bytes] = []  # commands waiting to be forwarded to the leader
-        self._leaving_bytes = 0
+        self._serve_note = serve_note
+        self._group_commit = group_commit
+        self._before_forward = before_forward
+        self._pending: list[bytes] = []  # commands waiting to be forwarded to the leader
+        self._pending_bytes = 0
         self.leader: int | None = None  # the member that accepts proposals; this one only once it is ready
         self.is_stopping = False
         self._leader_moved = asyncio.Event()  # set at the next change of leader, and replaced by a new one
@@ -177,7 +184,7 @@ class LeaderRoute:
         self._wake_waiting()
 
     def stop(self) -> None:
-        """Wake all callers of `leader_moves`, because this member is stopping."""
+        """Wake all callers of `wait_for_leader_change`, because this member is stopping."""
         self.is_stopping = True
         self._wake_waiting()
 
@@ -185,7 +192,7 @@ class LeaderRoute:
         self._leader_moved.set()
         self._leader_moved = asyncio.Event()
 
-    async def leader_moves(self, within_s: float) -> None:
+    async def wait_for_leader_change(self, within_s: float) -> None:
         """Return when the leader changes or this member stops, at the latest after `within_s` seconds."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
@@ -197,75 +204,75 @@ class LeaderRoute:
         leader = self.leader
         return leader == self._node.member or (leader is not None and self._wire.is_connected(leader))
 
-    def propose(self, payload: bytes, refused: Callable[[Overloaded | None], None]) -> bool:
+    def propose(self, payload: bytes, rejected: Callable[[Overloaded | None], None]) -> bool:
         """Submit a command to the leader. Return False if there is no connection, or its send buffer is full.
 
         A command for another member is sent with the next `send_commands`.
 
-        `refused` is called if this member is the leader and definitely does not append the command. A rejection by
-        another leader arrives as a `ProposeRefused`.
+        `rejected` is called if this member is the leader and definitely does not append the command. A rejection by
+        another leader arrives as a `ProposeRejected`.
         """
         leader = self.leader
         if leader == self._node.member:
-            self._intake.propose(payload, partial(self._refused_here, refused))
+            self._intake.propose(payload, partial(self._rejected_here, rejected))
             return True
-        if leader is None or not self._wire.is_connected(leader) or self._is_jammed(leader, len(payload)):
+        if leader is None or not self._wire.is_connected(leader) or self._is_buffer_full(leader, len(payload)):
             return False
         self._counters.forwarded_out += 1
-        self._leaving.append(payload)
-        self._leaving_bytes += len(payload)
-        self._gathering.came(under_way=0)
+        self._pending.append(payload)
+        self._pending_bytes += len(payload)
+        self._group_commit.on_proposal(in_flight=0)
         return True
 
     @property
-    def is_gathering(self) -> bool:
+    def is_lingering(self) -> bool:
         """Return whether a turn is scheduled to forward the lingering commands."""
-        return self._gathering.is_on
+        return self._group_commit.is_lingering
 
     @property
     def next_event_s(self) -> float:
         """Return when `send_commands` must be called again (monotonic seconds)."""
-        return self._gathering.due_s
+        return self._group_commit.due_s
 
     def send_commands(self, now_s: float, *, callers: int) -> None:
         """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
-        if self._gathering.goes_on(now_s, under_way=0):
+        if self._group_commit.should_linger(now_s, in_flight=0):
             return
-        came = self._gathering.waiting  # excludes piggybacked commands, which never arrive on their own
-        self._before_leaving()
-        leaving = self._leaving
+        proposed = self._group_commit.waiting  # excludes piggybacked commands, which never arrive on their own
+        self._before_forward()
+        pending = self._pending
         self.forget_commands()
-        if leaving and self.leader is not None:
-            for payload in leaving:
+        if pending and self.leader is not None:
+            for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
-            self._gathering.left(came, now_s, under_way=callers - came)
+            self._group_commit.on_flush(proposed, now_s, in_flight=callers - proposed)
 
     def forget_commands(self) -> None:
         """Drop the lingering commands, because the leader or the connection changed. All are submitted again."""
-        self._leaving, self._leaving_bytes = [], 0
-        self._gathering.end()
+        self._pending, self._pending_bytes = [], 0
+        self._group_commit.end()
 
-    def _refused_here(self, refused: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
+    def _rejected_here(self, rejected: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
         self._counters.proposals_refused += 1
-        refused(overload_of(self._node.member, obstacle))
+        rejected(overload_of(self._node.member, obstacle))
 
-    def _is_jammed(self, leader: int, size_bytes: int) -> bool:
+    def _is_buffer_full(self, leader: int, size_bytes: int) -> bool:
         """Return whether the send buffer is full. The transport closes a connection with too many unsent bytes."""
-        unsent_bytes = self._wire.unsent_bytes(leader) + self._leaving_bytes
+        unsent_bytes = self._wire.unsent_bytes(leader) + self._pending_bytes
         return unsent_bytes > 0 and unsent_bytes + size_bytes > limits.FORWARD_BUFFER_BYTES_MAX
 
-    def ask(self, request: int, note: bytes, answered: Callable[[int, int | None, bytes], None]) -> bool:
+    def ask(self, request: int, note: bytes, on_response: Callable[[int, int | None, bytes], None]) -> bool:
         """Ask the leader for a read index. Return False if there is no connection to it.
 
-        If this member is the leader, `answered(request, index, response to the note)` is called. The response of
+        If this member is the leader, `on_response(request, index, response to the note)` is called. The response of
         another leader arrives as a `ReadIndexReply`.
         """
         leader = self.leader
         if leader == self._node.member:
-            self._node.read_index(lambda index: answered(request, index, self.answer_note(note, index)))
+            self._node.read_index(lambda index: on_response(request, index, self.serve_note(note, index)))
             return True
         return leader is not None and send_message(self._wire, leader, ReadIndexRequest(request, note))
 
-    def answer_note(self, note: bytes, index: int | None) -> bytes:
+    def serve_note(self, note: bytes, index: int | None) -> bytes:
         """Return the response to a note. It is empty unless this member is the confirmed leader."""
-        return self._answer_note(note) if note and index is not None else b""
+        return self._serve_note(note) if note and index is not None else b""

@@ -27,7 +27,7 @@ class LeaderTransfer:
         self._wire = wire
         self._pressure = pressure
         self._wake = wake
-        self._leaves_again_s = -math.inf  # earliest time of the next transfer because of the disk
+        self._next_transfer_s = -math.inf  # earliest time of the next transfer because of the disk
 
     def followers(self) -> tuple[PeerStatus, ...]:
         """Return this leader's view of its followers; empty on a follower."""
@@ -37,7 +37,7 @@ class LeaderTransfer:
                 member=peer.member,
                 match_index=peer.match_index,
                 lag_entries=last - peer.match_index,
-                last_answer_age_s=peer.heard_age_s,
+                last_response_age_s=peer.heard_age_s,
                 connected=self._wire.is_connected(peer.member),
                 image_sent_bytes=peer.image_sent_bytes,
                 image_bytes=peer.image_bytes,
@@ -57,12 +57,12 @@ class LeaderTransfer:
         self._wake()
         return self._node.transfer_leadership(target)
 
-    def leave_to_a_better_disk(self) -> None:
+    def transfer_to_better_disk(self) -> None:
         """Transfer leadership to a voter with little lag, preferably one without a resource alarm."""
         now_s = self._node.now_s()
         fit = [peer for peer in self._connected_voters() if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
-        if fit and now_s >= self._leaves_again_s:
-            self._leaves_again_s = now_s + limits.HAND_OVER_AGAIN_S
+        if fit and now_s >= self._next_transfer_s:
+            self._next_transfer_s = now_s + limits.HAND_OVER_AGAIN_S
             target = max(fit, key=lambda peer: (not self._pressure.short_of(peer.member), peer.match_index)).member
             log.warning("leadership_left_to_a_better_disk", target=target)
             self.begin(target)

@@ -11,7 +11,7 @@ from sybline.clock import Clock
 from sybline.replication.calls.machine_state import MachineState
 
 TICK_INTERVAL_S = 0.02  # at most 50 Ticks a second; each one expires a limited number of leases and sessions
-TICK_LOOK_S = 0.25  # how often an idle leader checks; L-4 allows a second
+TICK_POLL_S = 0.25  # how often an idle leader checks; L-4 allows a second
 TICK_LOST_S = 2.0  # a Tick that is not applied after this time is proposed again
 
 Milliseconds = int
@@ -55,28 +55,28 @@ class LogTime:
 class TickSource:
     """Decides when the leader proposes a Tick: only when something is due, and not too often."""
 
-    __slots__ = ("_state", "next_look_s")
+    __slots__ = ("_state", "next_check_s")
 
     def __init__(self, state: MachineState) -> None:
         self._state = state
-        self.next_look_s = 0.0  # when to ask `is_due` again (monotonic seconds)
+        self.next_check_s = 0.0  # when to ask `is_due` again (monotonic seconds)
 
     def applied(self, now_s: float) -> None:
         """A Tick was applied. Check again soon, because more may be due than one Tick handles."""
-        self.next_look_s = now_s + TICK_INTERVAL_S
+        self.next_check_s = now_s + TICK_INTERVAL_S
 
     def reset(self) -> None:
         """Leadership changed: forget the Tick in flight, which another leader may have proposed."""
-        self.next_look_s = 0.0
+        self.next_check_s = 0.0
 
     def is_due(self, now_s: float, log_now_ms: Milliseconds) -> bool:
         """Return whether to propose a Tick now. Leader only."""
-        if now_s < self.next_look_s:
+        if now_s < self.next_check_s:
             return False
         due_ms = self._state.machine.next_due_ms()
         if due_ms is None or due_ms > log_now_ms:
-            wait_s = TICK_LOOK_S if due_ms is None else (due_ms - log_now_ms) / 1000
-            self.next_look_s = now_s + min(TICK_LOOK_S, max(TICK_INTERVAL_S, wait_s))
+            wait_s = TICK_POLL_S if due_ms is None else (due_ms - log_now_ms) / 1000
+            self.next_check_s = now_s + min(TICK_POLL_S, max(TICK_INTERVAL_S, wait_s))
             return False
-        self.next_look_s = now_s + TICK_LOST_S  # unless the Tick is applied before
+        self.next_check_s = now_s + TICK_LOST_S  # unless the Tick is applied before
         return True

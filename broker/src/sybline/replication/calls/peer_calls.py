@@ -16,24 +16,24 @@ from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.pressure import Pressure, Resource
 from sybline.replication.raft.messages import (
+    AlarmReport,
     BadFrame,
-    LeaderAnswer,
     LeaderCall,
+    LeaderResponse,
     Message,
     Propose,
-    ProposeRefused,
+    ProposeRejected,
     ReadIndexReply,
     ReadIndexRequest,
-    ShortageReport,
     decode,
 )
 from sybline.replication.raft.node import RaftNode
 from sybline.util.fail_stop import FailStopEdge
 
 
-def _short_of(report: ShortageReport) -> frozenset[Resource]:
-    told = ((Resource.DISK, report.disk), (Resource.MEMORY, report.memory))
-    return frozenset(resource for resource, is_short in told if is_short)
+def _short_of(report: AlarmReport) -> frozenset[Resource]:
+    reported = ((Resource.DISK, report.disk), (Resource.MEMORY, report.memory))
+    return frozenset(resource for resource, is_short in reported if is_short)
 
 
 class PeerCalls:
@@ -122,39 +122,39 @@ class PeerCalls:
             return
         message = decode(kind, body)
         rejected: UnknownFormat | BadFrame | None = None
-        is_news = False
+        needs_turn = False
         with self._edge:
             try:
-                is_news = self._take(peer, message)
+                needs_turn = self._take(peer, message)
             except (UnknownFormat, BadFrame) as error:
                 rejected = error
         if rejected is not None:
             raise BadFrame(f"it cannot be read: {rejected}") from rejected
-        if is_news:
+        if needs_turn:
             self._wake()
 
     def _take(self, peer: int, message: Message) -> bool:
         """Act on a message and return whether a turn must follow."""
         match message:
             case Propose():
-                self._node.caller_came(peer)
+                self._node.on_caller_waiting(peer)
                 self._intake.forwarded(peer, message.payload)
-                return not self._node.is_gathering
-            case ProposeRefused():
+                return not self._node.is_lingering
+            case ProposeRejected():
                 if message.origin == self._proposals.origin:
-                    self._proposals.refused(message.sequence, overload_of(peer, message.obstacle))
+                    self._proposals.rejected(message.sequence, overload_of(peer, message.obstacle))
             case ReadIndexRequest():
                 self._confirm_for(peer, message)
             case ReadIndexReply():
-                self._reads.answered(message.request, message.index or None, message.answer)
+                self._reads.on_response(message.request, message.index or None, message.response)
             case LeaderCall():
                 asked = self._leader_calls.asked(peer, message)
                 if asked is not None:
                     self._administration.serve(*asked)
-            case LeaderAnswer():
-                self._leader_calls.answered(peer, message)
+            case LeaderResponse():
+                self._leader_calls.on_response(peer, message)
                 return False
-            case ShortageReport():
+            case AlarmReport():
                 self._pressure.reported(peer, _short_of(message))
             case _:
                 return self._node.receive(peer, message)
@@ -170,5 +170,5 @@ class PeerCalls:
 
     def _confirmed_for(self, peer: int, asked: ReadIndexRequest, index: int | None) -> None:
         self._confirming[peer] -= 1
-        answer = self._route.answer_note(asked.note, index)
-        send_message(self._wire, peer, ReadIndexReply(asked.request, index or 0, answer))
+        response = self._route.serve_note(asked.note, index)
+        send_message(self._wire, peer, ReadIndexReply(asked.request, index or 0, response))

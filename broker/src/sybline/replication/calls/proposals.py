@@ -32,27 +32,27 @@ class ReplyFuture(Protocol):
 
 
 class _Waiter:
-    __slots__ = ("answer", "deadline_s", "give_up_s", "payload", "refusals", "retry_s", "sends", "started_s")
+    __slots__ = ("deadline_s", "future", "give_up_s", "payload", "rejections", "retry_s", "sends", "started_s")
 
-    def __init__(self, payload: bytes, answer: ReplyFuture, started_s: float, deadline_s: float) -> None:
+    def __init__(self, payload: bytes, future: ReplyFuture, started_s: float, deadline_s: float) -> None:
         self.payload = payload
-        self.answer = answer
+        self.future = future
         self.started_s = started_s
         self.deadline_s = deadline_s
         self.give_up_s = 0.0  # when to give up, as long as the command is definitely in no log
         self.wait_for_leader(started_s)
         self.sends = 0  # how often it was submitted
-        self.refusals = 0  # how often it was definitely rejected; if this is less than `sends`, it may be in a log
+        self.rejections = 0  # how often it was definitely rejected; if this is less than `sends`, it may be in a log
         self.retry_s: float | None = 0.0  # when to submit it again; None if no retry is scheduled
 
     @property
     def may_be_appended(self) -> bool:
-        return self.sends > self.refusals
+        return self.sends > self.rejections
 
     def wait_for_leader(self, now_s: float) -> None:
         """Give up after LEADER_WAIT_S, but early enough to tell the caller that nothing was done."""
-        patience_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
-        self.give_up_s = min(self.started_s + patience_s, now_s + limits.LEADER_WAIT_S)
+        timeout_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
+        self.give_up_s = min(self.started_s + timeout_s, now_s + limits.LEADER_WAIT_S)
 
     @property
     def size_bytes(self) -> int:
@@ -104,7 +104,7 @@ class Proposals:
         """Return when `poll` has something to do (monotonic seconds)."""
         return self._next_event_s
 
-    def add(self, command: AnyCommand, *, deadline_s: float, answer: ReplyFuture) -> int:
+    def add(self, command: AnyCommand, *, deadline_s: float, future: ReplyFuture) -> int:
         """Assign a sequence to a command, submit it, and return the sequence. `deadline_s` is seconds from now.
 
         Raises:
@@ -116,12 +116,12 @@ class Proposals:
         now_s = self._clock.monotonic_s()
         sequence = self._next_sequence
         payload = encode_request(self.origin, sequence, self._answered_below(), command, self._log_now_ms())
-        waiter = _Waiter(payload, answer, now_s, now_s + deadline_s)
+        waiter = _Waiter(payload, future, now_s, now_s + deadline_s)
         self._admit(waiter)
         self._next_sequence = sequence + 1
         self._waiters[sequence] = waiter
         if self._route_open:
-            self._hand_over(sequence, waiter)
+            self._submit(sequence, waiter)
         else:
             waiter.retry_s = None  # `route_changed` submits it
         self._expect(waiter)
@@ -134,12 +134,12 @@ class Proposals:
     def applied(self, sequence: int, reply: AnyReply) -> None:
         """Reply to the caller of a command of this origin that was applied here."""
         waiter = self._remove(sequence)
-        if waiter is None or waiter.answer.done():
+        if waiter is None or waiter.future.done():
             return
         if type(reply) is Refused and reply.reason is Reason.REPLY_FORGOTTEN:
-            waiter.answer.set_exception(OutcomeUnknown("the first reply is no longer kept"))
+            waiter.future.set_exception(OutcomeUnknown("the first reply is no longer kept"))
             return
-        waiter.answer.set_result(reply)
+        waiter.future.set_result(reply)
         self._observer.proposal_seconds(self._clock.monotonic_s() - waiter.started_s)
 
     def restored(self, reply_to: Callable[[int, int], AnyReply | None]) -> None:
@@ -154,22 +154,22 @@ class Proposals:
         self._route_open = is_open
         for sequence, waiter in list(self._waiters.items()):
             if is_open:
-                self._hand_over(sequence, waiter)
+                self._submit(sequence, waiter)
             else:
                 waiter.retry_s = None
             self._expect(waiter)
 
-    def refused(self, sequence: int, overload: Overloaded | None) -> None:
+    def rejected(self, sequence: int, overload: Overloaded | None) -> None:
         """Record that a leader definitely did not append a command. `overload` is set if a retry would fail too."""
         waiter = self._waiters.get(sequence)
         if waiter is None:
             return
-        waiter.refusals += 1
+        waiter.rejections += 1
         if overload is not None and not waiter.may_be_appended:
             self._fail(sequence, overload)
             return
         now_s = self._clock.monotonic_s()
-        if waiter.refusals == 1:
+        if waiter.rejections == 1:
             waiter.wait_for_leader(now_s)
         waiter.retry_s = self._retry_at_s()
         self._expect(waiter)
@@ -213,10 +213,10 @@ class Proposals:
         self._lowest = lowest
         return lowest
 
-    def _hand_over(self, sequence: int, waiter: _Waiter) -> None:
+    def _submit(self, sequence: int, waiter: _Waiter) -> None:
         waiter.retry_s = None
         waiter.sends += 1  # before the call, because a rejection may come back from inside it
-        if not self._route.propose(waiter.payload, partial(self.refused, sequence)):
+        if not self._route.propose(waiter.payload, partial(self.rejected, sequence)):
             waiter.sends -= 1
             waiter.retry_s = self._retry_at_s()
 
@@ -236,14 +236,14 @@ class Proposals:
             self._fail(sequence, NoLeader("no leader took the command in time"))
             return
         if waiter.retry_s is not None and now_s >= waiter.retry_s and self._route_open:
-            self._hand_over(sequence, waiter)
+            self._submit(sequence, waiter)
         if sequence in self._waiters:
             self._expect(waiter)
 
     def _fail(self, sequence: int, error: SyblineError) -> None:
         waiter = self._remove(sequence)
-        if waiter is not None and not waiter.answer.done():
-            waiter.answer.set_exception(error)
+        if waiter is not None and not waiter.future.done():
+            waiter.future.set_exception(error)
 
     def _remove(self, sequence: int) -> _Waiter | None:
         waiter = self._waiters.pop(sequence, None)

@@ -26,16 +26,16 @@ class ReadFuture(Protocol):
 
 
 class _Barrier:
-    __slots__ = ("answer", "ends_s")
+    __slots__ = ("ends_s", "future")
 
-    def __init__(self, answer: ReadFuture, now_s: float, deadline_s: float) -> None:
-        self.answer = answer
+    def __init__(self, future: ReadFuture, now_s: float, deadline_s: float) -> None:
+        self.future = future
         # A read changes nothing, so its outcome is never unknown.
         self.ends_s = now_s + min(deadline_s * limits.SHARE_OF_DEADLINE, limits.LEADER_WAIT_S)
 
 
 class _Request:
-    __slots__ = ("barriers", "index", "note", "note_answer", "retry_s", "sent")
+    __slots__ = ("barriers", "index", "note", "note_response", "retry_s", "sent")
 
     def __init__(self, note: bytes) -> None:
         self.note = note
@@ -44,7 +44,7 @@ class _Request:
         self.retry_s: float | None = None
         # The entry that must be applied here first; None until the leader has responded.
         self.index: int | None = None
-        self.note_answer = b""
+        self.note_response = b""
 
 
 class Reads:
@@ -72,7 +72,7 @@ class Reads:
         """Return when `poll` has something to do (monotonic seconds)."""
         return self._next_event_s
 
-    def add(self, *, note: bytes, deadline_s: float, answer: ReadFuture) -> int:
+    def add(self, *, note: bytes, deadline_s: float, future: ReadFuture) -> int:
         """Add a barrier and return the number of its request. The next `flush` sends it.
 
         Raises:
@@ -90,18 +90,18 @@ class Reads:
             raise Overloaded("reads in flight on this member")
         now_s = self._clock.monotonic_s()
         number = self._join(note)
-        barrier = _Barrier(answer, now_s, deadline_s)
+        barrier = _Barrier(future, now_s, deadline_s)
         self._requests[number].barriers.append(barrier)
         self._waiting += 1
         self._next_event_s = min(self._next_event_s, barrier.ends_s)
         return number
 
-    def drop(self, number: int, answer: ReadFuture) -> None:
+    def drop(self, number: int, future: ReadFuture) -> None:
         """Remove a barrier whose caller no longer waits."""
         request = self._requests.get(number)
         if request is None:
             return
-        kept = [barrier for barrier in request.barriers if barrier.answer is not answer]
+        kept = [barrier for barrier in request.barriers if barrier.future is not future]
         self._waiting -= len(request.barriers) - len(kept)
         request.barriers = kept
         if not kept:
@@ -116,7 +116,7 @@ class Reads:
         for number in unsent:
             self._send(number)
 
-    def answered(self, number: int, index: int | None, note_answer: bytes) -> None:
+    def on_response(self, number: int, index: int | None, note_response: bytes) -> None:
         """Handle the leader's response. `index` is None if it could not confirm its leadership."""
         request = self._requests.get(number)
         if request is None or request.index is not None:
@@ -127,7 +127,7 @@ class Reads:
             self._next_event_s = min(self._next_event_s, request.retry_s)
             return
         request.index = index
-        request.note_answer = note_answer
+        request.note_response = note_response
         self._resolve_if_applied(number, request, self._node.applied_index)
 
     def applied(self, index: int) -> None:
@@ -190,15 +190,15 @@ class Reads:
             return
         request.sent = True
         request.retry_s = None
-        if not self._route.ask(number, request.note, self.answered):
-            self.answered(number, None, b"")
+        if not self._route.ask(number, request.note, self.on_response):
+            self.on_response(number, None, b"")
 
     def _resolve_if_applied(self, number: int, request: _Request, applied_index: int) -> None:
         if request.index is None or applied_index < request.index:
             return
         for barrier in request.barriers:
-            if not barrier.answer.done():
-                barrier.answer.set_result(request.note_answer)
+            if not barrier.future.done():
+                barrier.future.set_result(request.note_response)
         self._waiting -= len(request.barriers)
         self._forget(number)
 
@@ -232,5 +232,5 @@ def _lateness(request: _Request) -> SyblineError:
 
 
 def _fail(barrier: _Barrier, error: SyblineError) -> None:
-    if not barrier.answer.done():
-        barrier.answer.set_exception(error)
+    if not barrier.future.done():
+        barrier.future.set_exception(error)

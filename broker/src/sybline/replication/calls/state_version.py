@@ -17,9 +17,9 @@ from sybline.replication.interface import Membership, MemberView
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
 
-LOOK_S: Final = 0.2  # how often the leader compares the versions that the members support
+CHECK_INTERVAL_S: Final = 0.2  # how often the leader compares the versions that the members support
 RAISED_S: Final = 2.0  # how long a call waits for members that may still be connecting
-_LOOK_WHILE_WAITING_S: Final = 0.02
+_WAIT_POLL_S: Final = 0.02
 
 
 class StateVersion:
@@ -30,19 +30,19 @@ class StateVersion:
         self._clock = clock
         self._state = state
         self._membership = membership
-        self._next_look_s = 0.0
+        self._next_check_s = 0.0
 
     def to_raise(self, now_s: float) -> int | None:
         """Return the newest version that all members support, or None if it is already effective.
 
         The leader calls this in every turn, and proposes the result. Most calls return without checking the members.
         """
-        in_force = self._state.machine.version
-        if now_s < self._next_look_s or in_force >= versions.KNOWN:
+        effective = self._state.machine.version
+        if now_s < self._next_check_s or effective >= versions.KNOWN:
             return None
-        self._next_look_s = now_s + LOOK_S
+        self._next_check_s = now_s + CHECK_INTERVAL_S
         common = min((member.known_state_version for member in self._membership().members), default=0)
-        return common if common > in_force else None
+        return common if common > effective else None
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:
         """Return once the version that a command needs is effective.
@@ -57,7 +57,7 @@ class StateVersion:
             is_certain = any(member.connected for member in behind)
             if is_certain or self._clock.monotonic_s() >= ends_s:
                 raise MembersTooOld(_describe(behind) or "the leader has not raised the version yet")
-            await asyncio.sleep(_LOOK_WHILE_WAITING_S)
+            await asyncio.sleep(_WAIT_POLL_S)
 
 
 def held_back_because(view: Membership) -> str:

@@ -63,30 +63,29 @@ def is_caught_up(member: MemberView) -> bool:
 def may_stop(member: int, view: Membership, *, is_confirmed: bool, heard_s: float) -> Verdict:
     """Decide whether one member may be stopped, temporarily or permanently.
 
-    Args:
-        is_confirmed: Whether the view is from a leader that a quorum confirmed after the request.
-        heard_s: One election timeout. A member that was silent for longer is unhealthy, and an older view is not used.
+    - `is_confirmed`: Whether the view is from a leader that a quorum confirmed after the request.
+    - `heard_s`: One election timeout. A member that was silent for longer is unhealthy, and an older view is not used.
     """
-    facts = _gather(member, view, heard_s)
-    reason, text = _judge(member, view, is_confirmed=is_confirmed, heard_s=heard_s, facts=facts)
-    return Verdict(reason, text, facts)
+    evidence = _collect_evidence(member, view, heard_s)
+    reason, text = _decide(member, view, is_confirmed=is_confirmed, heard_s=heard_s, evidence=evidence)
+    return Verdict(reason, text, evidence)
 
 
-def _gather(member: int, view: Membership, heard_s: float) -> StopEvidence:
+def _collect_evidence(member: int, view: Membership, heard_s: float) -> StopEvidence:
     voters = [each for each in view.members if each.info.voter]
     fit = [each for each in voters if each.info.id != member and is_healthy(each, view, heard_s) and is_caught_up(each)]
     quorum = quorums.needed(len(voters))
-    can_hand_over = view.leader == member and len(fit) >= quorum
+    can_transfer = view.leader == member and len(fit) >= quorum
     return StopEvidence(
         voters=len(voters),
         quorum=quorum,
         fit_without_it=tuple(each.info.id for each in fit),
-        hand_over_to=max(fit, key=lambda e: e.match_index).info.id if can_hand_over else None,
+        hand_over_to=max(fit, key=lambda e: e.match_index).info.id if can_transfer else None,
     )
 
 
-def _judge(
-    member: int, view: Membership, *, is_confirmed: bool, heard_s: float, facts: StopEvidence
+def _decide(
+    member: int, view: Membership, *, is_confirmed: bool, heard_s: float, evidence: StopEvidence
 ) -> tuple[StopReason, str]:
     """Return the first reason against the stop. Reasons to doubt the view come before what the view shows."""
     if not is_confirmed or view.leader is None:
@@ -101,16 +100,16 @@ def _judge(
         return StopReason.UNKNOWN_MEMBER, f"member {member} is not in the configuration"
     if not view.committed:
         return StopReason.CHANGE_PENDING, "a membership change is not committed yet"
-    if asked.voter and facts.voters == 1:
+    if asked.voter and evidence.voters == 1:
         return StopReason.ONLY_VOTER, f"member {member} is the only voter: no other member can serve"
-    fit = len(facts.fit_without_it)
+    fit = len(evidence.fit_without_it)
     counts = (
-        f"{fit} of {facts.voters} voters are healthy and caught up without member {member}, "
-        f"the quorum is {facts.quorum}"
+        f"{fit} of {evidence.voters} voters are healthy and caught up without member {member}, "
+        f"the quorum is {evidence.quorum}"
     )
-    if fit < facts.quorum:
+    if fit < evidence.quorum:
         return StopReason.TOO_FEW_HEALTHY, f"only {counts}"
     if view.leader == member:
-        text = f"member {member} leads: hand over first, to member {facts.hand_over_to}"
+        text = f"member {member} leads: hand over first, to member {evidence.hand_over_to}"
         return StopReason.LEADS, text
     return StopReason.ALLOWED, counts

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from sybline import limits
-from sybline.membership.admission import Introduction, Refusal, RefusalKind
+from sybline.membership.admission import Introduction, Rejection, RejectionKind
 from sybline.storage.identity import Identity
 
 MAGIC = 0x53594252
@@ -40,7 +40,7 @@ _KNOWN_VERSION_SHIFT, _KNOWN_VERSION_MAX = 3, 32
 _FIRST_RELEASE_VERSION = 1  # the only state version that release 0.1.0 supports
 _PROOF_CONTEXT = b"sybline peer 1 "
 
-Judge = Callable[[Introduction], Refusal | None]
+Judge = Callable[[Introduction], Rejection | None]
 Frames = list[tuple["HandshakeKind", bytes]]
 
 
@@ -53,7 +53,7 @@ class HandshakeKind(IntEnum):
     WELCOME = 4
 
 
-class HandshakeRefused(Exception):
+class HandshakeRejected(Exception):
     """One of the two sides rejects the connection. `frames` are still sent to the other side."""
 
     def __init__(self, reason: str, frames: Frames | None = None) -> None:
@@ -61,13 +61,13 @@ class HandshakeRefused(Exception):
         self.frames: Frames = [] if frames is None else frames
 
 
-class ToldRefused(HandshakeRefused):
+class RejectedByPeer(HandshakeRejected):
     """The other side authenticated itself, and then rejected this member."""
 
-    def __init__(self, member: int, refusal: Refusal) -> None:
-        super().__init__(f"refused by member {member}: {refusal.text}")
+    def __init__(self, member: int, rejection: Rejection) -> None:
+        super().__init__(f"refused by member {member}: {rejection.text}")
         self.member = member
-        self.refusal = refusal
+        self.rejection = rejection
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,8 +97,8 @@ class Handshake:
         self._hello = self._build_hello()
         self._other_hello = b""
         self._other_is_probe = False
-        self._is_proven = False  # whether the other side is authenticated
-        self._has_judged = False
+        self._is_authenticated = False  # whether the other side is authenticated
+        self._has_admitted = False
         self.is_dialer = dials
         self.other: Introduction | None = None  # as announced in its hello
         self.is_done = False
@@ -116,27 +116,27 @@ class Handshake:
         """Handle a frame and return the frames to send. Check `is_done` afterwards.
 
         Raises:
-            HandshakeRefused: the connection must be closed.
+            HandshakeRejected: the connection must be closed.
         """
         if kind == HandshakeKind.REFUSED:
-            raise self._told(body)
+            raise self._peer_rejection(body)
         if kind == HandshakeKind.HELLO and not self._other_hello:
             self._check_hello(body)
             if self.is_dialer:
                 return [(HandshakeKind.PROOF, self._proof(self._hello, body))]
             return [(HandshakeKind.HELLO, self._hello)]
-        if kind == HandshakeKind.PROOF and self._other_hello and not self._is_proven:
+        if kind == HandshakeKind.PROOF and self._other_hello and not self._is_authenticated:
             return self._check_proof(body)
-        if kind == HandshakeKind.WELCOME and self._has_judged and not body:
+        if kind == HandshakeKind.WELCOME and self._has_admitted and not body:
             self.is_done = True
             return []
-        raise HandshakeRefused(f"frame {kind} is out of place in the opening", _refused("out of place"))
+        raise HandshakeRejected(f"frame {kind} is out of place in the opening", _rejected("out of place"))
 
-    def _told(self, body: bytes) -> HandshakeRefused:
+    def _peer_rejection(self, body: bytes) -> HandshakeRejected:
         kind, text = body[:1], _printable(body[1:])
-        if self._is_proven and self.other is not None and kind in _KINDS:
-            return ToldRefused(self.other.member, Refusal(_KINDS[kind], text))
-        return HandshakeRefused(f"refused by the other side: {text}")
+        if self._is_authenticated and self.other is not None and kind in _KINDS:
+            return RejectedByPeer(self.other.member, Rejection(_KINDS[kind], text))
+        return HandshakeRejected(f"refused by the other side: {text}")
 
     # --- hello ---
     def _build_hello(self) -> bytes:
@@ -161,13 +161,13 @@ class Handshake:
 
     def _check_hello(self, body: bytes) -> None:
         if len(body) < _HELLO.size:
-            raise HandshakeRefused("not a member of a Sybline cluster")
+            raise HandshakeRejected("not a member of a Sybline cluster")
         magic, version, flags, cluster, group, member, uid, configuration, _ = _HELLO.unpack_from(body)
         if magic != MAGIC:
-            raise HandshakeRefused("not a member of a Sybline cluster")
+            raise HandshakeRejected("not a member of a Sybline cluster")
         reason = self._mismatch(version, flags, cluster, group, member)
         if reason:
-            raise HandshakeRefused(reason, _refused(reason))
+            raise HandshakeRejected(reason, _rejected(reason))
         self._other_hello = body
         self._other_is_probe = bool(flags & _IS_PROBE)
         name = _printable(body[_HELLO.size :])
@@ -196,8 +196,8 @@ class Handshake:
     def _check_proof(self, body: bytes) -> Frames:
         if not hmac.compare_digest(body, self._proof(self._other_hello, self._hello)):
             reason = "the cluster secret is not the same"
-            raise HandshakeRefused(reason, _refused(reason))
-        self._is_proven = True
+            raise HandshakeRejected(reason, _rejected(reason))
+        self._is_authenticated = True
         own: Frames = []
         if not self.is_dialer:
             own = [(HandshakeKind.PROOF, self._proof(self._hello, self._other_hello))]
@@ -206,10 +206,10 @@ class Handshake:
         if self._is_probe or self._other_is_probe:
             return own
         assert self.other is not None
-        refusal = self._side.judge(self.other)
-        if refusal is not None:
-            raise HandshakeRefused(refusal.text, own + _refused(refusal.text, refusal.kind))
-        self._has_judged = True
+        rejection = self._side.judge(self.other)
+        if rejection is not None:
+            raise HandshakeRejected(rejection.text, own + _rejected(rejection.text, rejection.kind))
+        self._has_admitted = True
         return [*own, (HandshakeKind.WELCOME, b"")]
 
     def _proof(self, speaker: bytes, listener: bytes) -> bytes:
@@ -221,10 +221,10 @@ class Handshake:
         return hmac.new(secret, _PROOF_CONTEXT + speaker + listener, hashlib.sha256).digest()
 
 
-_KINDS = {bytes([kind]): kind for kind in RefusalKind}
+_KINDS = {bytes([kind]): kind for kind in RejectionKind}
 
 
-def _refused(reason: str, kind: RefusalKind = RefusalKind.OTHER) -> Frames:
+def _rejected(reason: str, kind: RejectionKind = RejectionKind.OTHER) -> Frames:
     """Return the frame that reports the reason to the other side."""
     return [(HandshakeKind.REFUSED, bytes([kind]) + reason.encode()[:REASON_BYTES_MAX])]
 

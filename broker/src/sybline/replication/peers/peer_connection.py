@@ -16,7 +16,7 @@ from sybline import limits
 from sybline.addresses import join_address
 from sybline.errors import Unreachable
 from sybline.membership.admission import Introduction
-from sybline.replication.peers.handshake import HANDSHAKE_FRAME_BYTES_MAX, Handshake, HandshakeKind, HandshakeRefused
+from sybline.replication.peers.handshake import HANDSHAKE_FRAME_BYTES_MAX, Handshake, HandshakeKind, HandshakeRejected
 from sybline.replication.raft.messages import BadFrame
 from sybline.util.binary import join_small
 
@@ -50,7 +50,7 @@ class Owner(Protocol):
     def opened(self, connection: "PeerConnection") -> None:
         """The handshake succeeded, and `connection.peer` is set."""
 
-    def refused(self, connection: "PeerConnection", error: HandshakeRefused) -> None:
+    def rejected(self, connection: "PeerConnection", error: HandshakeRejected) -> None:
         """The handshake failed. The connection closes itself."""
 
     def frame(self, connection: "PeerConnection", kind: int, body: memoryview) -> None:
@@ -127,7 +127,10 @@ class PeerConnection(asyncio.BufferedProtocol):
             self.closed.set()
 
     def abort(self) -> None:
-        """Close the connection immediately and drop unsent bytes. One that is being opened closes as soon as it is open."""
+        """Close the connection immediately and drop unsent bytes.
+
+        One that is being opened closes as soon as it is open.
+        """
         self._is_aborted = True
         if self._transport is not None:
             self._transport.abort()
@@ -140,8 +143,8 @@ class PeerConnection(asyncio.BufferedProtocol):
             return
         try:
             self._check_certificate(self._transport)
-        except HandshakeRefused as error:
-            self._refuse(error)
+        except HandshakeRejected as error:
+            self._reject(error)
         else:
             self._send_opening(self.handshake.first_frames())
 
@@ -164,8 +167,8 @@ class PeerConnection(asyncio.BufferedProtocol):
         except BadFrame as error:
             self._owner.broken(self, str(error))
             self.abort()
-        except HandshakeRefused as error:
-            self._refuse(error)
+        except HandshakeRejected as error:
+            self._reject(error)
 
     # --- reading ---
     def _take_frames(self) -> None:
@@ -228,16 +231,16 @@ class PeerConnection(asyncio.BufferedProtocol):
             return
         reason = self._security.refusal(transport.get_extra_info("peercert"))
         if reason:
-            raise HandshakeRefused(reason)
+            raise HandshakeRejected(reason)
 
     def _send_opening(self, frames: list[tuple[HandshakeKind, bytes]]) -> None:
         for kind, body in frames:
             self.queue(kind, body)
         self.flush()
 
-    def _refuse(self, error: HandshakeRefused) -> None:
+    def _reject(self, error: HandshakeRejected) -> None:
         self._send_opening(error.frames)
-        self._owner.refused(self, error)
+        self._owner.rejected(self, error)
         self.close()
 
 
@@ -245,25 +248,25 @@ class Probe:
     """The owner of a connection that only asks which member is at an address."""
 
     def __init__(self) -> None:
-        self._answer: asyncio.Future[Introduction] = asyncio.get_running_loop().create_future()
+        self._response: asyncio.Future[Introduction] = asyncio.get_running_loop().create_future()
 
-    async def answer(self) -> Introduction:
+    async def response(self) -> Introduction:
         """Return the member that responded.
 
         Raises:
             Unreachable: no member of this cluster responded.
         """
-        return await self._answer
+        return await self._response
 
     # --- peer_connection.Owner ---
     def opened(self, connection: PeerConnection) -> None:
         """Store the peer's introduction and close the connection."""
         introduction = connection.handshake.other
-        if introduction is not None and not self._answer.done():
-            self._answer.set_result(introduction)
+        if introduction is not None and not self._response.done():
+            self._response.set_result(introduction)
         connection.close()
 
-    def refused(self, connection: PeerConnection, error: HandshakeRefused) -> None:
+    def rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
         """Fail with the reason for the rejection."""
         self._fail(str(error))
 
@@ -279,8 +282,8 @@ class Probe:
         self._fail("the connection was closed")
 
     def _fail(self, reason: str) -> None:
-        if not self._answer.done():
-            self._answer.set_exception(Unreachable(reason))
+        if not self._response.done():
+            self._response.set_exception(Unreachable(reason))
 
 
 def remote_address(accepted: socket.socket) -> str:

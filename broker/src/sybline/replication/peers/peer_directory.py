@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 import structlog
 
 from sybline.errors import FailStop
-from sybline.membership.admission import AdmissionFacts, Introduction, Refusal, RefusalKind, judge
+from sybline.membership.admission import AdmissionContext, Introduction, Rejection, RejectionKind, judge
 from sybline.membership.configuration import MemberInfo
 from sybline.replication.interface import Membership, MemberView
 from sybline.replication.peers.transport import Link
@@ -31,23 +31,22 @@ class PeerDirectory:
         journal: Journal,
         name: str,
         addresses: Mapping[int, str],
-        is_proven: bool,
+        is_authenticated: bool,
         state_version: Callable[[], int],
         edge: FailStopEdge,
         wake: Callable[[], None],
     ) -> None:
         """Create the directory.
 
-        Args:
-            addresses: The addresses from the settings, which are used besides those in the configuration.
-            is_proven: Whether members authenticate, with a secret or with certificates.
-            state_version: Returns the effective version of the replicated state.
+        - `addresses`: The addresses from the settings, which are used besides those in the configuration.
+        - `is_authenticated`: Whether members authenticate, with a secret or with certificates.
+        - `state_version`: Returns the effective version of the replicated state.
         """
         self._node = node
         self._journal = journal
         self._name = name
         self._addresses = addresses
-        self._is_proven = is_proven
+        self._is_authenticated = is_authenticated
         self._state_version = state_version
         self._edge = edge
         self._wake = wake
@@ -64,32 +63,32 @@ class PeerDirectory:
             known_state_version=versions.KNOWN,
         )
 
-    def judge(self, peer: Introduction) -> Refusal | None:
+    def judge(self, peer: Introduction) -> Rejection | None:
         """Return the reason to reject a member, or None to accept it."""
         node = self._node
-        facts = AdmissionFacts(
+        context = AdmissionContext(
             own=self.introduction(),
             configuration=node.configuration,
             committed_version=node.committed_version,
             known=node.known_members.keys() | node.leaving,
-            is_proven=self._is_proven,
+            is_authenticated=self._is_authenticated,
             state_version=self._state_version(),
         )
-        return judge(facts, peer)
+        return judge(context, peer)
 
-    def refused_by(self, member: int, refusal: Refusal) -> None:
+    def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by a peer: stop if this member has lost its disk, or record its removal."""
-        if not (self._is_proven or member in self._node.known_members):
+        if not (self._is_authenticated or member in self._node.known_members):
             return  # without authentication, any program could stop this member
         with self._edge:
-            if refusal.kind is RefusalKind.LOST_DISK and self._journal.is_blank:
+            if rejection.kind is RejectionKind.LOST_DISK and self._journal.is_blank:
                 raise FailStop(
                     f"the data directory is empty, but member {member} knows member "
                     f"{self._node.member} as part of a formed cluster: empty the directory, start "
                     "without member.bootstrap, and add it as a new member"
                 )
-            if refusal.kind is RefusalKind.REMOVED:
-                self._node.told_removed()
+            if rejection.kind is RejectionKind.REMOVED:
+                self._node.on_reported_removed()
                 self._wake()
 
     # --- links ---
@@ -110,8 +109,8 @@ class PeerDirectory:
     def _addresses_of(self, peer: int, known: Mapping[int, MemberInfo]) -> tuple[str, ...]:
         if self._node.is_removed:
             return ()
-        told = known[peer].address if peer in known else ""
-        addresses = (told, self._addresses.get(peer, ""))
+        configured = known[peer].address if peer in known else ""
+        addresses = (configured, self._addresses.get(peer, ""))
         return tuple(dict.fromkeys(address for address in addresses if address))
 
     # --- the view ---

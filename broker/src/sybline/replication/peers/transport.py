@@ -25,9 +25,9 @@ import structlog
 from sybline import limits
 from sybline.addresses import host_and_port
 from sybline.errors import Unreachable
-from sybline.membership.admission import Introduction, Refusal
+from sybline.membership.admission import Introduction, Rejection
 from sybline.replication.counters import Counters
-from sybline.replication.peers.handshake import NONCE_BYTES, Handshake, HandshakeRefused, Side, ToldRefused
+from sybline.replication.peers.handshake import NONCE_BYTES, Handshake, HandshakeRejected, RejectedByPeer, Side
 from sybline.replication.peers.peer_connection import (
     KEEPALIVE_KIND,
     PeerConnection,
@@ -35,7 +35,7 @@ from sybline.replication.peers.peer_connection import (
     Probe,
     remote_address,
 )
-from sybline.replication.peers.rare_warnings import RareWarnings
+from sybline.replication.peers.rate_limited_warnings import RateLimitedWarnings
 from sybline.storage.identity import Identity
 from sybline.util.acceptor import Acceptor, listen
 from sybline.util.fail_stop import FailStopEdge
@@ -71,9 +71,9 @@ class Admission(Protocol):
 
     def introduction(self) -> Introduction: ...
 
-    def judge(self, peer: Introduction) -> Refusal | None: ...
+    def judge(self, peer: Introduction) -> Rejection | None: ...
 
-    def refused_by(self, member: int, refusal: Refusal) -> None:
+    def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by an authenticated member."""
 
 
@@ -119,8 +119,10 @@ class PeerTransport:
         self._acceptor: Acceptor | None = None
         self._accepting: dict[PeerConnection, asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
-        self._unproven_warnings = RareWarnings()  # for unauthenticated connections
-        self._member_warnings = RareWarnings()  # separate, so that unauthenticated clients cannot use up the quota
+        self._unauthenticated_warnings = RateLimitedWarnings()  # for unauthenticated connections
+        self._member_warnings = (
+            RateLimitedWarnings()
+        )  # separate, so that unauthenticated clients cannot use up the quota
         self._is_stopping = False
 
     @property
@@ -184,7 +186,7 @@ class PeerTransport:
         connection = PeerConnection(probe, handshake, self._settings.tls)
         try:
             await self._open_connection(address, connection)
-            return await probe.answer()
+            return await probe.response()
         except (OSError, ValueError) as error:
             raise Unreachable(str(error)) from error
         finally:
@@ -254,15 +256,15 @@ class PeerTransport:
         log.info("peer_connected", peer=peer, address=connection.remote_address)
         self._receiver.connected(peer)
 
-    def refused(self, connection: PeerConnection, error: HandshakeRefused) -> None:
-        """Count and log a failed handshake. `Admission.refused_by` decides what a rejection by a member means."""
-        if isinstance(error, ToldRefused):
-            self._note_refusal(self._member_warnings, connection.remote_address, str(error))
-            self._admission.refused_by(error.member, error.refusal)
+    def rejected(self, connection: PeerConnection, error: HandshakeRejected) -> None:
+        """Count and log a failed handshake. `Admission.rejected_by` decides what a rejection by a member means."""
+        if isinstance(error, RejectedByPeer):
+            self._note_rejection(self._member_warnings, connection.remote_address, str(error))
+            self._admission.rejected_by(error.member, error.rejection)
         else:
-            self._note_refusal(self._unproven_warnings, connection.remote_address, str(error))
+            self._note_rejection(self._unauthenticated_warnings, connection.remote_address, str(error))
 
-    def _note_refusal(self, warnings: RareWarnings, address: str, reason: str) -> None:
+    def _note_rejection(self, warnings: RateLimitedWarnings, address: str, reason: str) -> None:
         """Count and log a rejection."""
         self._counters.handshakes_refused += 1
         warnings.warn("peer_refused", address=address, reason=reason)
@@ -278,7 +280,7 @@ class PeerTransport:
         self._counters.peer_frames_refused += 1
         peer, address = connection.peer, connection.remote_address
         if peer is None:
-            self._unproven_warnings.warn("peer_frame_refused", address=address, reason=reason)
+            self._unauthenticated_warnings.warn("peer_frame_refused", address=address, reason=reason)
         else:
             log.warning("peer_frame_refused", peer=peer, address=address, reason=reason)
 
@@ -419,7 +421,7 @@ class PeerTransport:
     def _note_tls_failure(self, address: str, error: Exception) -> None:
         """Count and log an error of TLS. Other errors mean only that the connection was lost."""
         if isinstance(error, ssl.SSLError):
-            self._note_refusal(self._unproven_warnings, address, f"TLS: {error.args[-1]}")
+            self._note_rejection(self._unauthenticated_warnings, address, f"TLS: {error.args[-1]}")
 
     def _forget_unopened(self, connection: PeerConnection) -> None:
         """Forget a connection that never opened, which would otherwise count against OPENINGS_MAX."""

@@ -18,7 +18,7 @@ from sybline.storage.journal import CheckpointJob
 RETRY_S: Final = 5.0  # delay after a checkpoint hit a full disk; each attempt costs a capture of the state
 # A checkpoint is deferred for a follower only until this much apply time has accumulated, which a restart repeats.
 WAITS_WORK_S: Final = 60.0
-WAIT_LOOK_S: Final = 0.1  # poll interval of a deferred checkpoint; each poll adds up all file sizes
+DEFER_POLL_S: Final = 0.1  # poll interval of a deferred checkpoint; each poll adds up all file sizes
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class Checkpointing:
         if not is_free or now_s < self._not_before_s:
             return
         if self._waits(index):
-            self._not_before_s = now_s + WAIT_LOOK_S
+            self._not_before_s = now_s + DEFER_POLL_S
         else:
             self.begin(index)
 
@@ -92,7 +92,7 @@ class Checkpointing:
         return (
             self._work_s < WAITS_WORK_S
             and not journal.is_full
-            and self._replicator.feeds_before(journal.margin_floor(index))
+            and self._replicator.is_replicating_before(journal.margin_floor(index))
             and self._log_bytes < min(journal.bytes_total - self._log_bytes, journal.free_bytes())
         )
 

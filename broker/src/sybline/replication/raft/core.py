@@ -76,13 +76,12 @@ class RaftCore(LibraryNode):
     ) -> None:
         """Open the core on a journal.
 
-        Args:
-            sync_thread: Syncs the log. A tick must follow each sync if `RaftNode.has_work`. If None, the log is synced
-                within the tick.
-            file_thread: Does all other slow file work; a tick must follow. If None, the work is done inline.
-            write_sent: Flushes sent messages to the sockets (`PeerTransport.flush`). It is called before each sync in
-                the thread, because followers need longer than this member and only one thread holds the GIL. It is
-                called again after a sync that the loop has awaited.
+        - `sync_thread`: Syncs the log. A tick must follow each sync if `RaftNode.has_work`. If None, the log is synced
+          within the tick.
+        - `file_thread`: Does all other slow file work; a tick must follow. If None, the work is done inline.
+        - `write_sent`: Flushes sent messages to the sockets (`PeerTransport.flush`). It is called before each sync in
+          the thread, because followers need longer than this member and only one thread holds the GIL. It is called
+          again after a sync that the loop has awaited.
         """
         self.member = member
         self.journal = journal
@@ -104,7 +103,7 @@ class RaftCore(LibraryNode):
         self._outbox: list[tuple[int, RaftMessage]] = []  # messages that wait for the next sync
         self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
         self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
-        self.disk_patience_s = 0.0  # extra time that an election may take on a disk this slow
+        self.disk_allowance_s = 0.0  # extra time that an election may take on a disk this slow
         super().__init__(
             member=member, others=list(self.others), journal=journal, send=send, proposals_max=PROPOSALS_MAX
         )
@@ -227,7 +226,7 @@ class RaftCore(LibraryNode):
 
     def _note_vote_write(self, taken_s: float) -> None:
         """Track the disk latency. A single slow write is an outlier, and must not delay the next election."""
-        self.disk_patience_s = self.timing.patience_s(min(taken_s, self._vote_write_s))
+        self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
     def flush(self) -> None:

@@ -5,7 +5,7 @@ leaves its log unchanged, because its disk may hold the only copy of confirmed m
 """
 
 from sybline.errors import FailStop
-from sybline.replication.raft.messages import Append, ImageChunk
+from sybline.replication.raft.messages import Append, SnapshotChunk
 from sybline.storage.journal import Journal
 
 
@@ -41,7 +41,7 @@ def check_append(journal: Journal, leader: int, message: Append) -> None:
             raise Diverged(leader, entry.index)
 
 
-def check_snapshot(journal: Journal, leader: int, message: ImageChunk) -> None:
+def check_snapshot(journal: Journal, leader: int, message: SnapshotChunk) -> None:
     """Compare the last entry of the leader's snapshot with this log.
 
     Raises:

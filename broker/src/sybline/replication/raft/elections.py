@@ -28,8 +28,8 @@ class Elections:
         self._votes: set[int] = set()
         self._prevotes: set[int] | None = None  # None unless a pre-vote is running
         self._leader_heard_s = -math.inf
-        self._hurry_until_s = -math.inf  # after the leader's connection closed, skip the election timeout
-        self._is_told_removed = False
+        self._fast_retry_until_s = -math.inf  # after the leader's connection closed, skip the election timeout
+        self._is_reported_removed = False
         self._wanted_until_s = -math.inf  # see `_is_wanted`
         # Until this member becomes leader or hears from one, its disk may be a restored one that has forgotten terms.
         self._may_have_forgotten = not core.journal.is_blank
@@ -54,7 +54,7 @@ class Elections:
     @property
     def may_campaign(self) -> bool:
         """Return whether the configuration allows this member to become the leader."""
-        if not self.takes_part or self._is_told_removed:
+        if not self.takes_part or self._is_reported_removed:
             return False
         return self._core.is_voter or self._is_needed_still or self._is_wanted
 
@@ -83,17 +83,17 @@ class Elections:
     @property
     def is_removed(self) -> bool:
         """Return whether this member belonged to the cluster once, and was removed as far as it knows."""
-        if self._is_told_removed:
+        if self._is_reported_removed:
             return True
         core = self._core
         return core.was_member and not core.is_member and core.is_configuration_committed
 
-    def told_removed(self) -> None:
+    def on_reported_removed(self) -> None:
         """Stop campaigning, because a peer reports that this member was removed.
 
         This member keeps responding. A message from a leader shows that it is a member after all.
         """
-        self._is_told_removed = self._core.was_member
+        self._is_reported_removed = self._core.was_member
 
     def note_cluster(self) -> None:
         """Store the cluster UID as soon as a committed configuration of that cluster contains this member.
@@ -114,8 +114,8 @@ class Elections:
 
     def _plan_retry(self, now_s: float) -> None:
         """Set the time for the next campaign, in case this one fails."""
-        if now_s < self._hurry_until_s:
-            self.deadline_s = now_s + self._core.rng.uniform(*self._core.timing.hurry_s)
+        if now_s < self._fast_retry_until_s:
+            self.deadline_s = now_s + self._core.rng.uniform(*self._core.timing.fast_retry_s)
         else:
             self._postpone(now_s)
 
@@ -124,8 +124,8 @@ class Elections:
 
         Otherwise slow disks elect no leader: each campaign would be cut off by the next one while votes are written.
         """
-        patience_s = self._core.rng.uniform(1, 2) * self._core.disk_patience_s
-        self.deadline_s = max(self.deadline_s, self._core.now_s() + patience_s)
+        allowance_s = self._core.rng.uniform(1, 2) * self._core.disk_allowance_s
+        self.deadline_s = max(self.deadline_s, self._core.now_s() + allowance_s)
 
     @property
     def leader_heard_age_s(self) -> float:
@@ -143,7 +143,7 @@ class Elections:
         """
         core, now_s = self._core, self._core.now_s()
         self._leader_heard_s = -math.inf
-        self._hurry_until_s = now_s + core.timing.election_s
+        self._fast_retry_until_s = now_s + core.timing.election_s
         jitter_s = core.rng.uniform(*core.timing.disconnect_jitter_s)
         self.deadline_s = min(self.deadline_s, now_s + jitter_s)
 
@@ -173,9 +173,9 @@ class Elections:
         if core.leader is None:
             core.set_leader(peer)
         self._prevotes = None
-        self._is_told_removed = self._may_have_forgotten = False
+        self._is_reported_removed = self._may_have_forgotten = False
         self._leader_heard_s = now_s
-        self._hurry_until_s = -math.inf
+        self._fast_retry_until_s = -math.inf
         self._postpone(now_s)
 
     # --- campaign ---

@@ -11,25 +11,25 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft import divergence, rules
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
-from sybline.replication.raft.messages import NEWS_CAN_WAIT, Append, AppendReply, ImageChunk, ImageReply
+from sybline.replication.raft.messages import COMMIT_NOTICE_CAN_WAIT, Append, AppendReply, SnapshotChunk, SnapshotReply
 from sybline.storage.files import NO_SPACE
-from sybline.storage.journal import BadImage, Entry, Installation
+from sybline.storage.journal import BadSnapshot, Entry, Installation
 
 
-class ReceivedImage:
+class ReceivedSnapshot:
     """A snapshot that has arrived completely and is not verified yet."""
 
-    def __init__(self, peer: int, installation: Installation, last_chunk: ImageChunk) -> None:
+    def __init__(self, peer: int, installation: Installation, last_chunk: SnapshotChunk) -> None:
         self.peer = peer
         self.installation = installation
         self.last_chunk = last_chunk
-        self.error: BadImage | OSError | None = None  # set by `verify`
+        self.error: BadSnapshot | OSError | None = None  # set by `verify`
 
     def verify(self) -> None:
         """Verify and decode the whole snapshot. This is slow, so it runs in the file thread."""
         try:
             self.installation.run_verify()
-        except (BadImage, OSError) as error:
+        except (BadSnapshot, OSError) as error:
             self.error = error
 
 
@@ -54,11 +54,11 @@ class Follower:
         """Handle AppendEntries. The response to new entries is sent after they are synced."""
         core = self._core
         if message.term < core.term:
-            self._refuse_old_term(peer, message.round)
+            self._reject_old_term(peer, message.round)
             return
         self._hear_leader(peer, message.term, now_s)
         divergence.check_append(core.journal, peer, message)
-        reply = self._take_entries(message)
+        reply = self._append_entries(message)
         if message.is_silent and reply.ok:
             return
         if message.entries and reply.ok:
@@ -71,10 +71,10 @@ class Follower:
             self._elections.follow(term, None)
         self._elections.hear_leader(peer, now_s)
 
-    def _refuse_old_term(self, peer: int, round_: int) -> None:
+    def _reject_old_term(self, peer: int, round_: int) -> None:
         self._core.post(peer, AppendReply(self._core.term, ok=False, prev=0, match=0, hint=0, round=round_))
 
-    def _take_entries(self, message: Append) -> AppendReply:
+    def _append_entries(self, message: Append) -> AppendReply:
         core, journal = self._core, self._core.journal
         prev, commit = message.prev, core.commit_index
         self.leader_commit = max(self.leader_commit, message.commit)
@@ -86,7 +86,7 @@ class Follower:
         if journal.term(prev) != message.prev_term:
             hint = rules.conflict_hint(prev, commit=journal.committed, start_of_term=journal.start_of_term)
             return self._rejected(message, hint)
-        new = self._cut_at_conflict(message.entries)
+        new = self._truncate_at_conflict(message.entries)
         if new:
             core.append(new)
         match = prev + len(message.entries)  # what this message verified, not the end of the log
@@ -96,13 +96,13 @@ class Follower:
         return self._accepted(message, match)
 
     def _accepted(self, message: Append, match: int) -> AppendReply:
-        hint = 0 if self._awaits_commit() else NEWS_CAN_WAIT
+        hint = 0 if self._awaits_commit() else COMMIT_NOTICE_CAN_WAIT
         return AppendReply(self._core.term, ok=True, prev=message.prev, match=match, hint=hint, round=message.round)
 
     def _rejected(self, message: Append, hint: int) -> AppendReply:
         return AppendReply(self._core.term, ok=False, prev=message.prev, match=0, hint=hint, round=message.round)
 
-    def _cut_at_conflict(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+    def _truncate_at_conflict(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
         """Truncate the log at the first conflicting entry, and return the entries that are new."""
         core, journal = self._core, self._core.journal
         last = journal.last
@@ -115,11 +115,11 @@ class Follower:
         return ()
 
     # --- snapshots ---
-    def on_chunk(self, peer: int, message: ImageChunk, now_s: float) -> ReceivedImage | None:
-        """Store a snapshot chunk. Return the snapshot once it is complete; verify it, then call `end_image`."""
+    def on_chunk(self, peer: int, message: SnapshotChunk, now_s: float) -> ReceivedSnapshot | None:
+        """Store a snapshot chunk. Return the snapshot once it is complete; verify it, then call `end_snapshot`."""
         core = self._core
         if message.term < core.term:
-            self._refuse_old_term(peer, message.round)
+            self._reject_old_term(peer, message.round)
             return None
         self._hear_leader(peer, message.term, now_s)
         divergence.check_snapshot(core.journal, peer, message)
@@ -131,39 +131,39 @@ class Follower:
         try:
             is_time = now_s >= self._no_room_until_s
             installation = self._installation_for(message) if is_time else None
-            wanted = 0 if installation is None else self._take_chunk(installation, message)
+            wanted = 0 if installation is None else self._write_chunk(installation, message)
         except OSError as error:
             installation, wanted = None, 0
-            self._give_up_image(error)
+            self._abandon_snapshot(error)
         core.send_when_synced(peer, self._chunk_reply(message, wanted, 0))
         if installation is None or wanted != message.total or self.is_verifying:
             return None
         self.is_verifying = True
-        return ReceivedImage(peer, installation, message)
+        return ReceivedSnapshot(peer, installation, message)
 
-    def end_image(self, image: ReceivedImage) -> bool:
+    def end_snapshot(self, snapshot: ReceivedSnapshot) -> bool:
         """Install a verified snapshot, and return whether it has replaced the state."""
         self.is_verifying = False
-        if isinstance(image.error, OSError):
-            self._give_up_image(image.error)
+        if isinstance(snapshot.error, OSError):
+            self._abandon_snapshot(snapshot.error)
             return False
-        if image.error is not None or self._installation is not image.installation:
+        if snapshot.error is not None or self._installation is not snapshot.installation:
             self._drop_installation()
             return False
-        has_replaced = self._take_over(image.installation)
+        has_replaced = self._take_over(snapshot.installation)
         # The round may be one of an earlier leadership by now. Round 0 confirms no leadership.
-        chunk = structs.replace(image.last_chunk, round=0)
-        self._core.send_when_synced(image.peer, self._chunk_reply(chunk, chunk.total, chunk.index))
+        chunk = structs.replace(snapshot.last_chunk, round=0)
+        self._core.send_when_synced(snapshot.peer, self._chunk_reply(chunk, chunk.total, chunk.index))
         return has_replaced
 
-    def _chunk_reply(self, message: ImageChunk, offset: int, match: int) -> ImageReply:
+    def _chunk_reply(self, message: SnapshotChunk, offset: int, match: int) -> SnapshotReply:
         pause_ms = math.ceil(max(0.0, self._no_room_until_s - self._core.now_s()) * 1000)
-        return ImageReply(
-            self._core.term, message.index, message.image_id, offset, match, message.round, 0 if match else pause_ms
+        return SnapshotReply(
+            self._core.term, message.index, message.snapshot_id, offset, match, message.round, 0 if match else pause_ms
         )
 
     @property
-    def image_progress(self) -> tuple[int, int]:
+    def snapshot_progress(self) -> tuple[int, int]:
         """Return the received and the total bytes of the incoming snapshot, or (0, 0) if there is none."""
         installation = self._installation
         return (0, 0) if installation is None else (installation.received, installation.total_bytes)
@@ -174,7 +174,7 @@ class Follower:
         next_try_ended_s = self._no_room_until_s + self._core.timing.election_s
         return self._core.now_s() < next_try_ended_s
 
-    def _give_up_image(self, error: OSError) -> None:
+    def _abandon_snapshot(self, error: OSError) -> None:
         """Discard a snapshot that does not fit on the disk, and accept none for a while.
 
         Raises:
@@ -185,12 +185,12 @@ class Follower:
         self._drop_installation()
         self._no_room_until_s = self._core.now_s() + limits.INSTALL_RETRY_S
 
-    def _installation_for(self, message: ImageChunk) -> Installation | None:
+    def _installation_for(self, message: SnapshotChunk) -> Installation | None:
         """Return the installation for a chunk, or None while another is being verified or files are being removed."""
         journal, installation = self._core.journal, self._installation
         if installation is not None:
-            announced = (installation.image_id, installation.index, installation.total_bytes)
-            if announced == (message.image_id, message.index, message.total):
+            announced = (installation.snapshot_id, installation.index, installation.total_bytes)
+            if announced == (message.snapshot_id, message.index, message.total):
                 return installation
             if self.is_verifying:
                 return None
@@ -198,22 +198,27 @@ class Follower:
         if journal.free_bytes() < message.total + limits.INSTALL_SPARE_BYTES:
             if journal.is_removing_files:
                 return None
-            raise OSError(errno.ENOSPC, f"there is no room for an image of {message.total} bytes")
-        self._installation = journal.begin_install(message.index, message.index_term, message.total, message.image_id)
+            raise OSError(errno.ENOSPC, f"there is no room for a snapshot of {message.total} bytes")
+        self._installation = journal.begin_install(
+            message.index, message.index_term, message.total, message.snapshot_id
+        )
         return self._installation
 
-    def _take_chunk(self, installation: Installation, message: ImageChunk) -> int:
+    def _write_chunk(self, installation: Installation, message: SnapshotChunk) -> int:
         """Write a chunk and return the next offset to send, or 0 if it does not belong to the announced snapshot."""
         if not self.is_verifying and message.offset == installation.received and message.data:
             try:
                 installation.write(message.offset, message.data)
-            except BadImage:
+            except BadSnapshot:
                 self._drop_installation()
                 return 0
         return installation.received
 
     def _take_over(self, installation: Installation) -> bool:
-        """Replace the state by a verified snapshot, and return True. Return False if the log has caught up meanwhile."""
+        """Replace the state by a verified snapshot, and return True.
+
+        Return False if the log has caught up meanwhile.
+        """
         core = self._core
         if installation.index <= core.commit_index:
             self._drop_installation()

@@ -120,14 +120,14 @@ class Leadership:
 
     def append_configuration(self, configuration: Configuration, done: ChangeDone) -> None:
         """Append a configuration, which takes effect immediately. `done` is called when it is committed."""
-        self.answer_change()  # the last one is committed, but its tick may not have come yet
+        self.complete_change()  # the last one is committed, but its tick may not have come yet
         core = self._core
         index = core.journal.last + 1
         self._change = _PendingChange(index, configuration, done)
         core.append([Entry(index, core.term, CONFIGURATION, encode_configuration(configuration))])
         self._replicator.follow_members()
 
-    def answer_change(self) -> None:
+    def complete_change(self) -> None:
         """Notify the caller of the pending configuration change, if it is committed."""
         change = self._change
         if change is not None and self._core.commit_index >= change.index:
@@ -178,8 +178,8 @@ class Leadership:
         while self._reads:
             read = self._reads[0]
             rounds: list[float] = [progress[peer].round for peer in self._core.voting_peers]
-            answered = self._reached_by_majority(rounds, math.inf)
-            if answered < read.round or self._core.applied_index < read.index:
+            acknowledged = self._reached_by_majority(rounds, math.inf)
+            if acknowledged < read.round or self._core.applied_index < read.index:
                 return
             self._reads.pop(0)
             read.done(read.index)

@@ -61,29 +61,29 @@ class AppendReply(Struct, frozen=True):
     ok: bool
     prev: int  # copied from the request
     match: int  # if ok: the last index that the request verified and that is durable here
-    hint: int  # if rejected: where to probe next; if ok: 0 or NEWS_CAN_WAIT
+    hint: int  # if rejected: where to probe next; if ok: 0 or COMMIT_NOTICE_CAN_WAIT
     round: int
 
 
 # No caller at the responding member waits for a commit. Members of release 0.1.0 never send this hint.
-NEWS_CAN_WAIT: Final = 1
+COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
-class ImageChunk(Struct, frozen=True):
+class SnapshotChunk(Struct, frozen=True):
     term: int
     index: int
     index_term: int
-    image_id: int
+    snapshot_id: int
     total: int
     offset: int
     round: int
     data: bytes
 
 
-class ImageReply(Struct, frozen=True):
+class SnapshotReply(Struct, frozen=True):
     term: int
     index: int
-    image_id: int
+    snapshot_id: int
     offset: int  # next byte wanted
     match: int  # if above 0, the receiver's log matches the leader's up to this index
     round: int
@@ -111,7 +111,7 @@ class Obstacle(IntEnum):
     UNKNOWN_COMMAND = 3  # the leader runs an earlier version, which does not know the command
 
 
-class ProposeRefused(Struct, frozen=True):
+class ProposeRejected(Struct, frozen=True):
     """The command was definitely not appended."""
 
     origin: int
@@ -131,7 +131,7 @@ class LeaderCall(Struct, frozen=True):
     body: bytes
 
 
-class LeaderAnswer(Struct, frozen=True):
+class LeaderResponse(Struct, frozen=True):
     request: int
     body: bytes
 
@@ -139,10 +139,10 @@ class LeaderAnswer(Struct, frozen=True):
 class ReadIndexReply(Struct, frozen=True):
     request: int
     index: int  # 0 if the leadership was not confirmed
-    answer: bytes
+    response: bytes
 
 
-class ShortageReport(Struct, frozen=True):
+class AlarmReport(Struct, frozen=True):
     """The sender's active resource alarms (Z-5)."""
 
     disk: bool
@@ -150,10 +150,10 @@ class ShortageReport(Struct, frozen=True):
 
 
 RaftMessage: TypeAlias = (
-    PreVote | PreVoteReply | RequestVote | VoteReply | Append | AppendReply | ImageChunk | ImageReply | TimeoutNow
+    PreVote | PreVoteReply | RequestVote | VoteReply | Append | AppendReply | SnapshotChunk | SnapshotReply | TimeoutNow
 )
 ClientMessage: TypeAlias = (
-    Propose | ProposeRefused | ReadIndexRequest | ReadIndexReply | ShortageReport | LeaderCall | LeaderAnswer
+    Propose | ProposeRejected | ReadIndexRequest | ReadIndexReply | AlarmReport | LeaderCall | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage
 
@@ -174,17 +174,17 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (18, struct.Struct("<QQQ?"), RequestVote),
     (19, struct.Struct("<Q?"), VoteReply),
     (21, struct.Struct("<Q?QQQQ"), AppendReply),
-    (23, struct.Struct("<QQQQQQI"), ImageReply),
+    (23, struct.Struct("<QQQQQQI"), SnapshotReply),
     (24, struct.Struct("<Q"), TimeoutNow),
-    (33, struct.Struct("<QQB"), ProposeRefused),
-    (36, struct.Struct("<??"), ShortageReport),
+    (33, struct.Struct("<QQB"), ProposeRejected),
+    (36, struct.Struct("<??"), AlarmReport),
 )
 _APPEND_KIND: Final = 20
 _CHUNK_KIND: Final = 22
 _PROPOSE_KIND: Final = 32
 _READ_KIND: Final = 34
 _READ_REPLY_KIND: Final = 35
-_LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderAnswer]]] = {37: LeaderCall, 38: LeaderAnswer}
+_LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderResponse]]] = {37: LeaderCall, 38: LeaderResponse}
 _KIND_OF_LEADER: Final = {cls: kind for kind, cls in _LEADER_KINDS.items()}
 _BY_TYPE: Final = {cls: (kind, layout) for kind, layout, cls in _FIXED}
 _BY_KIND: Final = {kind: (layout, cls) for kind, layout, cls in _FIXED}
@@ -207,12 +207,12 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
-        case ImageChunk():
+        case SnapshotChunk():
             head = _CHUNK.pack(
                 message.term,
                 message.index,
                 message.index_term,
-                message.image_id,
+                message.snapshot_id,
                 message.total,
                 message.offset,
                 message.round,
@@ -221,11 +221,11 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
             return _CHUNK_KIND, b"".join((_CRC.pack(crc), head, message.data))
         case ReadIndexRequest():
             return _READ_KIND, _READ.pack(message.request) + message.note
-        case LeaderCall() | LeaderAnswer():
+        case LeaderCall() | LeaderResponse():
             return _KIND_OF_LEADER[type(message)], _READ.pack(message.request) + message.body
         case ReadIndexReply():
             head = _READ_REPLY.pack(message.request, message.index)
-            return _READ_REPLY_KIND, head + message.answer
+            return _READ_REPLY_KIND, head + message.response
         case _:
             kind, layout = _BY_TYPE[type(message)]
             return kind, layout.pack(*structs.astuple(message))
@@ -251,7 +251,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return ReadIndexRequest(_READ.unpack_from(body)[0], _note(body, _READ.size))
         if kind in _LEADER_KINDS:
             if len(body) > limits.LEADER_CALL_BYTES_MAX:
-                raise BadFrame(f"a question to the leader, or its answer, of {len(body)} bytes")
+                raise BadFrame(f"a request to the leader, or its response, of {len(body)} bytes")
             return _LEADER_KINDS[kind](_READ.unpack_from(body)[0], bytes(body[_READ.size :]))
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
@@ -297,15 +297,15 @@ def _decode_append(body: bytes | memoryview) -> Append:
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)
 
 
-def _decode_chunk(body: bytes | memoryview) -> ImageChunk:
+def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
     (crc,) = _CRC.unpack_from(body)
     if crc32(memoryview(body)[_CRC.size :]) != crc:
         raise BadFrame(f"a chunk of {len(body)} bytes fails its checksum")
-    term, index, index_term, image_id, total, offset, round_ = _CHUNK.unpack_from(body, _CRC.size)
+    term, index, index_term, snapshot_id, total, offset, round_ = _CHUNK.unpack_from(body, _CRC.size)
     data = bytes(body[_CRC.size + _CHUNK.size :])
     if index == 0 or index_term > term or offset + len(data) > total:
         raise BadFrame(f"chunk at {offset} of {total} bytes, {len(data)} long, index {index}")
-    return ImageChunk(term, index, index_term, image_id, total, offset, round_, data)
+    return SnapshotChunk(term, index, index_term, snapshot_id, total, offset, round_, data)
 
 
 def _note(body: bytes | memoryview, at: int) -> bytes:

@@ -17,20 +17,20 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.checkpointing import CheckpointDistance, Checkpointing
 from sybline.replication.raft.core import STORAGE_ERRORS, NodeListener, RaftCore, storage_failure
 from sybline.replication.raft.elections import Elections
-from sybline.replication.raft.follower import Follower, ReceivedImage
-from sybline.replication.raft.gathering import Gathering
+from sybline.replication.raft.follower import Follower, ReceivedSnapshot
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.leadership import ChangeDone, Leadership, ReadDone
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
-    ImageChunk,
-    ImageReply,
     Obstacle,
     PreVote,
     PreVoteReply,
     RaftMessage,
     RequestVote,
+    SnapshotChunk,
+    SnapshotReply,
     TimeoutNow,
     VoteReply,
 )
@@ -76,19 +76,18 @@ class RaftNode(RaftCore):
         file_thread: Worker | None = None,
         checkpoint: CheckpointDistance | None = None,
         write_sent: Callable[[], None] = lambda: None,
-        gather_s: float = 0.0,
+        linger_s: float = 0.0,
         work_s: Callable[[], float] | None = None,
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
     ) -> None:
         """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
 
-        Args:
-            gather_s: The longest linger time of `Gathering`.
-            work_s: Returns the event loop's busy time. If None, the loop counts as always busy.
-            before_append: Called just before the queued proposals are appended (`Engine._take_companions`). Commands
-                that it proposes join the same batch.
-            awaits_commit: Returns whether a caller at this member waits for entries to be committed.
+        - `linger_s`: The longest linger time of `GroupCommit`.
+        - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
+        - `before_append`: Called just before the queued proposals are appended (`Engine._add_piggybacked`). Commands
+          that it proposes join the same batch.
+        - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
         """
         super().__init__(
             member=member,
@@ -118,9 +117,9 @@ class RaftNode(RaftCore):
             listener=listener,
             distance=checkpoint or CheckpointDistance(),
         )
-        self.gathering = Gathering(gather_s, work_s or self.now_s)
-        self._told_leader: tuple[int | None, int] = (None, 0)
-        self._told_membership: tuple[object, ...] = ()
+        self.group_commit = GroupCommit(linger_s, work_s or self.now_s)
+        self._notified_leader: tuple[int | None, int] = (None, 0)
+        self._notified_membership: tuple[object, ...] = ()
         saved = journal.load_checkpoint()
         if saved is not None:
             state.restore(saved)
@@ -137,14 +136,14 @@ class RaftNode(RaftCore):
         if self.applied_index < self.commit_index:
             return 0.0
         if self.role_number == LEADER:
-            due_s = min(self.replicator.heartbeat_due_s, self.replicator.news_due_s)
+            due_s = min(self.replicator.heartbeat_due_s, self.replicator.notice_due_s)
         else:
             due_s = self.elections.deadline_s
-        return max(0.0, min(due_s, self.gathering.due_s) - self.now_s())
+        return max(0.0, min(due_s, self.group_commit.due_s) - self.now_s())
 
     def receive(self, peer: int, message: RaftMessage) -> bool:
         """Handle one message, and return whether a tick must follow. An extra tick is harmless."""
-        commit, is_tick_planned = self.commit_index, self.replicator.news_due_s < math.inf
+        commit, is_tick_planned = self.commit_index, self.replicator.notice_due_s < math.inf
         try:
             self.deliver(peer, message)
         except STORAGE_ERRORS as error:
@@ -152,16 +151,16 @@ class RaftNode(RaftCore):
         is_commit = self.commit_index != commit
         if type(message) is AppendReply and self.role_number == LEADER:
             # Once a commit is applied, the rest can wait for a tick that is planned anyway.
-            is_routine = not is_commit or (is_tick_planned and self._has_told_all(self.member))
+            is_routine = not is_commit or (is_tick_planned and self._listener_is_current(self.member))
         elif type(message) is Append and message.entries:
-            is_routine = not is_commit and self._has_told_all(peer)
+            is_routine = not is_commit and self._listener_is_current(peer)
         else:
             return True
         return not is_routine or self.has_work()
 
-    def _has_told_all(self, leader: int) -> bool:
+    def _listener_is_current(self, leader: int) -> bool:
         """Return whether the listener knows this leader, and the membership as it is now."""
-        return self._told_leader == (leader, self.term) and self._told_membership == self._membership()
+        return self._notified_leader == (leader, self.term) and self._notified_membership == self._membership()
 
     def has_work(self) -> bool:
         """Return whether a tick would do anything now. After many syncs and responses it would not."""
@@ -202,19 +201,19 @@ class RaftNode(RaftCore):
         self.checkpointing.begin_if_due()
         if not self.follower.is_verifying:  # otherwise a snapshot is about to replace all files
             self.upkeep.step()
-        self._tell_leader()
-        self._tell_membership()
+        self._notify_leader_change()
+        self._notify_membership_change()
 
     def _check_leadership(self, now_s: float) -> None:
         """Step down if no majority responds, and abort a leadership transfer that has timed out."""
-        if self.leadership.hears_quorum(now_s, self.timing.election_max_s + self.disk_patience_s):
+        if self.leadership.hears_quorum(now_s, self.timing.election_max_s + self.disk_allowance_s):
             self.leadership.end_late_transfer(now_s)
         else:
             self.elections.follow(self.term, None)
 
     def _follow_changes(self) -> None:
         """After a commit, complete a membership change, store the cluster UID, form the cluster, or step down."""
-        self.leadership.answer_change()
+        self.leadership.complete_change()
         self.elections.note_cluster()
         if self.role_number == LEADER:
             self.changes.form_cluster()
@@ -231,12 +230,12 @@ class RaftNode(RaftCore):
                 self.follower.on_append(peer, message, now_s)
                 if message.entries:
                     self.flush()  # the leader waits for this response, and for nothing else that a tick does
-            case AppendReply() | ImageReply() if message.term > self.term:
+            case AppendReply() | SnapshotReply() if message.term > self.term:
                 self.elections.follow(message.term, None)
             case AppendReply():
                 self.leadership.on_append_reply(peer, message, now_s)
-                if self.role_number == LEADER and self.leadership.advance() and not self.gathering.waiting:
-                    self._answer_callers(now_s)
+                if self.role_number == LEADER and self.leadership.advance() and not self.group_commit.waiting:
+                    self._reply_to_callers(now_s)
             case PreVote():
                 self.elections.on_pre_vote(peer, message, now_s)
             case PreVoteReply():
@@ -245,16 +244,16 @@ class RaftNode(RaftCore):
                 self.elections.on_request_vote(peer, message, now_s)
             case VoteReply():
                 self.elections.on_vote_reply(peer, message, now_s)
-            case ImageChunk():
-                image = self.follower.on_chunk(peer, message, now_s)
-                if image is not None:
-                    self.start_file_work(image.verify, partial(self._end_image, image))
-            case ImageReply():
+            case SnapshotChunk():
+                snapshot = self.follower.on_chunk(peer, message, now_s)
+                if snapshot is not None:
+                    self.start_file_work(snapshot.verify, partial(self._end_snapshot, snapshot))
+            case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
 
-    def _answer_callers(self, now_s: float) -> None:
+    def _reply_to_callers(self, now_s: float) -> None:
         """After a commit, reply to the callers before the rest of the tick.
 
         A leader with pending proposals skips this, because they must be flushed first.
@@ -264,17 +263,17 @@ class RaftNode(RaftCore):
             self._write_sent()
         self._apply()
 
-    def _end_image(self, image: ReceivedImage) -> None:
+    def _end_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Install a verified snapshot, and continue from it."""
-        if self.follower.end_image(image):
+        if self.follower.end_snapshot(snapshot):
             self.checkpointing.reset()
             self.upkeep.reset()
             self._listener.installed()
         self.run_tick()
 
     # --- proposals ---
-    def propose(self, payload: bytes, refused: Callable[[Obstacle], None]) -> None:
-        """Append a command with the next tick; `refused` is called if, and only if, it is definitely not appended.
+    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+        """Append a command with the next tick; `rejected` is called if, and only if, it is definitely not appended.
 
         A leader that has lost contact with its quorum rejects proposals even before it steps down, because their
         outcome would be unknown. Nothing is accepted before the cluster has formed, because the loss of a disk would
@@ -282,19 +281,19 @@ class RaftNode(RaftCore):
         """
         leadership, journal = self.leadership, self.journal
         if not (leadership.quorum_confirmed and journal.cluster_uid) or leadership.is_transferring:
-            refused(Obstacle.NOT_LEADING)
+            rejected(Obstacle.NOT_LEADING)
         elif not journal.has_room:
-            refused(Obstacle.DISK_FULL)
+            rejected(Obstacle.DISK_FULL)
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
-            refused(Obstacle.TOO_MANY)
+            rejected(Obstacle.TOO_MANY)
         else:
-            self.gathering.came(under_way=self._uncommitted)
-            self.queue_command(payload, lambda _result, error: refused(_obstacle_of(error)))
+            self.group_commit.on_proposal(in_flight=self._uncommitted)
+            self.queue_command(payload, lambda _result, error: rejected(_obstacle_of(error)))
 
     @property
-    def is_gathering(self) -> bool:
+    def is_lingering(self) -> bool:
         """Return whether a tick is scheduled to append the queued proposals. If not, one must follow a proposal."""
-        return self.gathering.is_on
+        return self.group_commit.is_lingering
 
     @property
     def _uncommitted(self) -> int:
@@ -304,24 +303,24 @@ class RaftNode(RaftCore):
     def _append_proposals(self, now_s: float) -> None:
         """Append all queued proposals as one batch, unless they linger. Reject them if this member may not append."""
         may_append = self.role_number == LEADER and not self.leadership.is_transferring
-        under_way = self._uncommitted
-        if may_append and self.gathering.goes_on(now_s, under_way=under_way):
+        in_flight = self._uncommitted
+        if may_append and self.group_commit.should_linger(now_s, in_flight=in_flight):
             return
-        expected = self.gathering.waiting  # excludes piggybacked commands, which never arrive on their own
+        expected = self.group_commit.waiting  # excludes piggybacked commands, which never arrive on their own
         if may_append:
             self._before_append()
-        self.gathering.end()
+        self.group_commit.end()
         entries: list[Entry] = []
         first, term = self.journal.last + 1, self.term
         while (queued := self.next_command()) is not None:
-            payload, refused = queued
+            payload, rejected = queued
             if may_append:
                 entries.append(Entry(first + len(entries), term, COMMAND, payload))
             else:
-                refused(None, NOT_LEADER)
+                rejected(None, NOT_LEADER)
         if entries:
             self.append(entries)
-            self.gathering.left(expected, now_s, under_way=under_way)
+            self.group_commit.on_flush(expected, now_s, in_flight=in_flight)
 
     # --- applying ---
     def _apply(self) -> None:
@@ -343,21 +342,21 @@ class RaftNode(RaftCore):
         self._listener.applied(self.applied_index)
 
     # --- listener notifications ---
-    def _tell_leader(self) -> None:
+    def _notify_leader_change(self) -> None:
         """Notify the listener if the leader that accepts proposals has changed."""
         leader = self.leader
         if leader == self.member and not self.is_ready_leader:
             leader = None
         known = (leader, self.term)
-        if known != self._told_leader:
-            self._told_leader = known
+        if known != self._notified_leader:
+            self._notified_leader = known
             self._listener.leader_changed(leader, self.term)
 
-    def _tell_membership(self) -> None:
+    def _notify_membership_change(self) -> None:
         """Notify the listener if the membership has changed."""
         known = self._membership()
-        if known != self._told_membership:
-            self._told_membership = known
+        if known != self._notified_membership:
+            self._notified_membership = known
             self._listener.membership_changed()
 
     def _membership(self) -> tuple[object, ...]:
@@ -368,9 +367,9 @@ class RaftNode(RaftCore):
         """Call `done(index)` once a read at `index` is linearizable, or `done(None)` if that cannot be confirmed."""
         self.leadership.read_index(done)
 
-    def caller_came(self, peer: int) -> None:
+    def on_caller_waiting(self, peer: int) -> None:
         """Record that a caller at a follower waits for a commit."""
-        self.replicator.caller_came(peer)
+        self.replicator.on_caller_waiting(peer)
 
     def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, done: ChangeDone
@@ -385,9 +384,9 @@ class RaftNode(RaftCore):
         """
         return self.leadership.begin_transfer(target)
 
-    def told_removed(self) -> None:
+    def on_reported_removed(self) -> None:
         """Record a peer's report that this member was removed."""
-        self.elections.told_removed()
+        self.elections.on_reported_removed()
 
     # --- view ---
     @property
@@ -435,9 +434,9 @@ class RaftNode(RaftCore):
         return self.elections.leader_heard_age_s
 
     @property
-    def image_progress(self) -> tuple[int, int]:
+    def snapshot_progress(self) -> tuple[int, int]:
         """Return the received and the total bytes of the incoming snapshot, or (0, 0) if there is none."""
-        return self.follower.image_progress
+        return self.follower.snapshot_progress
 
     @property
     def lacks_room(self) -> bool:

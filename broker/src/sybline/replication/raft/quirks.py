@@ -8,9 +8,9 @@ without any error. Therefore `check_library` compares its digest.
 | name | what we do | why |
 | --- | --- | --- |
 | `_SyncObj__raftLog` | our journal, the constructor's is ignored | no fsync, no checksums, pickles |
-| `_onTick` | replaced by `RaftNode` | commits and answers before anything is on disk |
-| `_SyncObj__onMessageReceived` | replaced by `RaftNode` | believes answers of old terms, counts votes twice |
-| `_checkCommandsToApply` | replaced by `RaftNode` | forwards through pickles, answers that are not definite |
+| `_onTick` | replaced by `RaftNode` | commits and responds before anything is on disk |
+| `_SyncObj__onMessageReceived` | replaced by `RaftNode` | trusts responses of old terms, counts votes twice |
+| `_checkCommandsToApply` | replaced by `RaftNode` | forwards through pickles, indefinite errors |
 | `_SyncObj__generateRaftTimeout` | our random source | the library's is global |
 | `dir(self)` | names only what SyncObj has | its constructor reads each name, in search of methods to replicate |
 | `__setCurrentTerm`, `__setState`, the queue, `_applyCommand` | the library's | |

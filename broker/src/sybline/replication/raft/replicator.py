@@ -15,10 +15,10 @@ import structlog
 from sybline import limits
 from sybline.replication.raft import rules
 from sybline.replication.raft.core import RaftCore
-from sybline.replication.raft.messages import NEWS_CAN_WAIT, Append, AppendReply, ImageChunk, ImageReply
+from sybline.replication.raft.messages import COMMIT_NOTICE_CAN_WAIT, Append, AppendReply, SnapshotChunk, SnapshotReply
 from sybline.replication.raft.quirks import LEADER
-from sybline.storage.image import Image
 from sybline.storage.journal import Entry
+from sybline.storage.snapshot import Snapshot
 
 log = structlog.get_logger(__name__)
 
@@ -40,23 +40,23 @@ class Progress:
     """The leader's knowledge about one follower. `match` falls only if the follower's disk was rolled back."""
 
     __slots__ = (
-        "answered_s",
-        "commit_told",
+        "acked_s",
+        "commit_sent",
         "due_s",
         "heard_s",
-        "image",
         "in_flight",
         "in_flight_bytes",
         "is_reported",
         "large_until_s",
         "match",
         "mode",
-        "news_can_wait",
         "next",
+        "notice_can_wait",
         "offset",
         "paused_until_s",
         "round",
         "sent_s",
+        "snapshot",
     )
 
     def __init__(self, next_index: int, now_s: float) -> None:
@@ -65,12 +65,12 @@ class Progress:
         self.mode = Mode.PROBE
         self.due_s = 0.0  # when the next message is sent at the latest
         self.sent_s = now_s  # when the oldest unacknowledged message was sent
-        self.answered_s = now_s  # when `match` last advanced
+        self.acked_s = now_s  # when `match` last advanced
         self.heard_s = now_s  # when the newest acknowledged heartbeat round began
         self.round = 0  # newest acknowledged heartbeat round
-        self.commit_told = 0
-        self.news_can_wait = False  # no caller at that member waits for a commit, as of its last response
-        self.image: Image | None = None
+        self.commit_sent = 0
+        self.notice_can_wait = False  # no caller at that member waits for a commit, as of its last response
+        self.snapshot: Snapshot | None = None
         self.offset = 0
         self.paused_until_s = 0.0  # no snapshot data until then
         self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
@@ -87,9 +87,9 @@ class Progress:
         """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
         return now_s - self.heard_s if self.round else math.inf
 
-    def awaits_news(self, commit: int) -> bool:
+    def awaits_commit_notice(self, commit: int) -> bool:
         """Return whether the follower must be notified immediately that the log is committed up to `commit`."""
-        return self.commit_told < commit and not self.news_can_wait
+        return self.commit_sent < commit and not self.notice_can_wait
 
     @property
     def is_idle(self) -> bool:
@@ -98,12 +98,12 @@ class Progress:
     @property
     def image_bytes(self) -> int:
         """Return the size of the snapshot that is being sent, or 0 if there is none."""
-        return 0 if self.image is None else self.image.total_bytes
+        return 0 if self.snapshot is None else self.snapshot.total_bytes
 
     @property
     def image_sent_bytes(self) -> int:
         """Return how many bytes of that snapshot the follower has."""
-        return 0 if self.image is None else self.offset
+        return 0 if self.snapshot is None else self.offset
 
     def sent(self, last: int, size_bytes: int, now_s: float) -> None:
         """Note that a message with entries up to `last` was sent."""
@@ -117,7 +117,7 @@ class Progress:
         """Note that the follower has the leader's log up to `index` on its disk."""
         if index > self.match:
             self.match = index
-            self.answered_s = now_s
+            self.acked_s = now_s
         while self.in_flight and self.in_flight[0][0] <= self.match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
@@ -127,7 +127,7 @@ class Progress:
 
     def probe(self, now_s: float, *, at: int | None = None) -> None:
         """Go back to one message in flight, from `at` or from what is known to match."""
-        self.close_image()
+        self.close_snapshot()
         self.large_until_s = 0.0
         self.mode = Mode.PROBE
         self.next = self.match + 1 if at is None else at
@@ -143,22 +143,22 @@ class Progress:
         self.in_flight.clear()
         self.in_flight_bytes = 0
 
-    def install(self, image: Image, now_s: float) -> None:
+    def install(self, snapshot: Snapshot, now_s: float) -> None:
         """Send a snapshot from its beginning."""
         self.mode = Mode.INSTALL
-        self.image = image
+        self.snapshot = snapshot
         self.offset = 0
         self.due_s = now_s
 
-    def close_image(self) -> None:
+    def close_snapshot(self) -> None:
         """Unpin the snapshot's files."""
-        if self.image is not None:
-            self.image.close()
-            self.image = None
+        if self.snapshot is not None:
+            self.snapshot.close()
+            self.snapshot = None
 
 
 @dataclass(slots=True)
-class _Farewell:
+class _Removal:
     """A removed member that does not know it yet. It still gets the entry that removes it, and the commit of that."""
 
     index: int  # of the entry that removes it
@@ -174,13 +174,13 @@ class Replicator:
         self._core = core
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
-        self._farewells: dict[int, _Farewell] = {}
+        self._removals: dict[int, _Removal] = {}
         self.round = 0  # the newest heartbeat round
         self._round_began_s: deque[tuple[int, float]] = deque(maxlen=ROUNDS_REMEMBERED)
         self.heartbeat_due_s = 0.0
         self.wants_round = False  # a read waits for a new heartbeat round
-        self.news_due_s = math.inf  # when the deferred commit notifications are due
-        self._has_news = False  # whether a commit notification is deferred for any follower
+        self.notice_due_s = math.inf  # when the deferred commit notifications are due
+        self._has_deferred_notice = False  # whether a commit notification is deferred for any follower
 
     def begin(self, now_s: float) -> None:
         """Begin with a probe of each follower. The next `replicate` begins a heartbeat round."""
@@ -191,10 +191,10 @@ class Replicator:
     def end(self) -> None:
         """Stop replicating."""
         for progress in self.progress.values():
-            progress.close_image()
+            progress.close_snapshot()
         self.progress = {}
-        self._farewells = {}
-        self.news_due_s = math.inf
+        self._removals = {}
+        self.notice_due_s = math.inf
 
     # --- connections ---
     def connected(self, peer: int) -> None:
@@ -210,20 +210,20 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.heard_s = -math.inf
-            if progress.match or progress.image is not None:  # an open snapshot keeps old files on the disk
+            if progress.match or progress.snapshot is not None:  # an open snapshot keeps old files on the disk
                 progress.probe(self._core.now_s())
 
-    def caller_came(self, peer: int) -> None:
+    def on_caller_waiting(self, peer: int) -> None:
         """Record that a caller at this follower now waits for a commit."""
         progress = self.progress.get(peer)
         if progress is not None:
-            progress.news_can_wait = False
+            progress.notice_can_wait = False
 
     # --- followers ---
     @property
     def leaving(self) -> frozenset[int]:
         """Return the removed members that do not know of their removal yet."""
-        return frozenset(self._farewells)
+        return frozenset(self._removals)
 
     def follow_members(self) -> None:
         """Send the log to the members of the effective configuration, and to removed members for a while."""
@@ -232,24 +232,24 @@ class Replicator:
         for peer in others - self.progress.keys():
             progress = self.progress[peer] = Progress(core.journal.last + 1, now_s)
             progress.heard_s = -math.inf  # it has never responded
-        for peer in others & self._farewells.keys():
-            del self._farewells[peer]  # it was added again
-        for peer in self.progress.keys() - others - self._farewells.keys():
-            self._farewells[peer] = _Farewell(core.configuration_index, now_s + limits.TELL_REMOVED_S)
+        for peer in others & self._removals.keys():
+            del self._removals[peer]  # it was added again
+        for peer in self.progress.keys() - others - self._removals.keys():
+            self._removals[peer] = _Removal(core.configuration_index, now_s + limits.TELL_REMOVED_S)
 
-    def _end_farewells(self, now_s: float) -> None:
+    def _end_removals(self, now_s: float) -> None:
         """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
-        for peer, farewell in list(self._farewells.items()):
+        for peer, removal in list(self._removals.items()):
             progress = self.progress[peer]
-            if farewell.round is None and progress.commit_told >= farewell.index:
+            if removal.round is None and progress.commit_sent >= removal.index:
                 # Messages arrive in order, so a response to the next round proves that the commit has arrived.
-                farewell.round = self.round + 1
-            is_told = farewell.round is not None and (
-                progress.match >= farewell.index and progress.round >= farewell.round
+                removal.round = self.round + 1
+            is_notified = removal.round is not None and (
+                progress.match >= removal.index and progress.round >= removal.round
             )
-            if is_told or now_s >= farewell.until_s:
-                progress.close_image()
-                del self.progress[peer], self._farewells[peer]
+            if is_notified or now_s >= removal.until_s:
+                progress.close_snapshot()
+                del self.progress[peer], self._removals[peer]
 
     # --- sending ---
     def replicate(self, now_s: float) -> None:
@@ -260,33 +260,33 @@ class Replicator:
             self.round += 1
             self._remember_round(now_s)
             self.heartbeat_due_s = now_s + self._core.timing.heartbeat_s
-        if self._farewells:
-            self._end_farewells(now_s)
-        self._has_news = False
+        if self._removals:
+            self._end_removals(now_s)
+        self._has_deferred_notice = False
         for peer, progress in self.progress.items():
             if peer in self._connected:
-                self._feed(peer, progress, now_s, is_round=is_round)
-        if not self._has_news:
-            self.news_due_s = math.inf
-        elif self.news_due_s == math.inf:
-            self.news_due_s = now_s + limits.NEWS_S
+                self._send_due(peer, progress, now_s, is_round=is_round)
+        if not self._has_deferred_notice:
+            self.notice_due_s = math.inf
+        elif self.notice_due_s == math.inf:
+            self.notice_due_s = now_s + limits.NEWS_S
 
     def _remember_round(self, now_s: float) -> None:
         known = self._round_began_s
         if not known or now_s - known[-1][1] >= self._core.timing.election_s / ROUNDS_PER_TIMEOUT:
             known.append((self.round, now_s))
 
-    def _feed(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
+    def _send_due(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send a follower the messages that are due. A heartbeat alone neither reads entries nor sends them again."""
         journal, retry_s, commit = self._core.journal, self._core.timing.retry_s, self._core.commit_index
         if progress.mode is Mode.REPLICATE and not progress.is_idle:
-            answer_s = retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
-            if now_s - max(progress.answered_s, progress.sent_s) > answer_s:
+            timeout_s = retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
+            if now_s - max(progress.acked_s, progress.sent_s) > timeout_s:
                 progress.probe(now_s)  # a message was lost
         if progress.mode is not Mode.INSTALL and progress.next < journal.first:
-            progress.install(journal.open_image(), now_s)
+            progress.install(journal.open_snapshot(), now_s)
         if progress.mode is Mode.REPLICATE:
-            self._feed_window(peer, progress, now_s, is_round=is_round)
+            self._fill_window(peer, progress, now_s, is_round=is_round)
         elif now_s >= progress.due_s:
             progress.due_s = now_s + retry_s
             if progress.mode is Mode.INSTALL:
@@ -300,22 +300,22 @@ class Replicator:
         elif is_round:
             self._send_append(peer, progress, (), commit=commit)
 
-    def _feed_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
+    def _fill_window(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send the entries that fit into the window, and a commit notification if one is due.
 
         Appends carry the old commit index until the notification is due. A follower without callers therefore applies
         many entries at a time, which is cheaper.
         """
         commit, last = self._core.commit_index, self._core.journal.last
-        is_due = is_round or not progress.news_can_wait or now_s >= self.news_due_s
-        told = commit if is_due else progress.commit_told
+        is_due = is_round or not progress.notice_can_wait or now_s >= self.notice_due_s
+        announced = commit if is_due else progress.commit_sent
         sent = False
         while progress.next <= last and progress.has_room:
-            self._send_entries(peer, progress, now_s, commit=told)
+            self._send_entries(peer, progress, now_s, commit=announced)
             sent = True
-        if not sent and (is_round or progress.commit_told < told):
-            self._send_append(peer, progress, (), commit=told, is_silent=not is_round)
-        self._has_news = self._has_news or told < commit
+        if not sent and (is_round or progress.commit_sent < announced):
+            self._send_append(peer, progress, (), commit=announced, is_silent=not is_round)
+        self._has_deferred_notice = self._has_deferred_notice or announced < commit
 
     def _send_entries(self, peer: int, progress: Progress, now_s: float, *, commit: int) -> None:
         journal, first = self._core.journal, progress.next
@@ -336,24 +336,24 @@ class Replicator:
         self, peer: int, progress: Progress, entries: tuple[Entry, ...], *, commit: int, is_silent: bool = False
     ) -> None:
         core, prev = self._core, progress.next - 1
-        progress.commit_told = commit
+        progress.commit_sent = commit
         prev_term = core.journal.term(prev)
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
     def _send_chunk(self, peer: int, progress: Progress, now_s: float, *, is_heartbeat: bool = False) -> None:
         """Send the next snapshot chunk. It is empty as a heartbeat, and for a follower without disk space."""
-        image = progress.image
-        assert image is not None
-        size = min(limits.INSTALL_CHUNK_BYTES, image.total_bytes - progress.offset)
+        snapshot = progress.snapshot
+        assert snapshot is not None
+        size = min(limits.INSTALL_CHUNK_BYTES, snapshot.total_bytes - progress.offset)
         if is_heartbeat or now_s < progress.paused_until_s:
             size = 0
-        data = image.read(progress.offset, size) if size else b""
-        chunk = ImageChunk(
+        data = snapshot.read(progress.offset, size) if size else b""
+        chunk = SnapshotChunk(
             self._core.term,
-            image.index,
-            image.term,
-            image.image_id,
-            image.total_bytes,
+            snapshot.index,
+            snapshot.term,
+            snapshot.snapshot_id,
+            snapshot.total_bytes,
             progress.offset,
             self.round,
             data,
@@ -365,31 +365,31 @@ class Replicator:
         last, commit = self._core.journal.last, self._core.commit_index
         for peer, progress in self.progress.items():
             if peer in self._connected and (
-                progress.next <= last or progress.mode is not Mode.REPLICATE or progress.awaits_news(commit)
+                progress.next <= last or progress.mode is not Mode.REPLICATE or progress.awaits_commit_notice(commit)
             ):
                 return True
         return False
 
-    def feeds_before(self, index: int) -> bool:
+    def is_replicating_before(self, index: int) -> bool:
         """Return whether a responsive follower still lacks entries before `index`, or is receiving a snapshot."""
         now_s = self._core.now_s()
         return any(
             now_s - progress.heard_s < limits.FED_HEARD_S_MAX
             and now_s >= progress.paused_until_s
-            and (progress.image is not None or 0 < progress.match < index - 1)
+            and (progress.snapshot is not None or 0 < progress.match < index - 1)
             for progress in self.progress.values()
         )
 
     # --- responses; `RaftNode.on_message` handles those of a newer term ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> bool:
         """Note what a follower has on disk, and what to send next. Return whether it accepted the entries."""
-        progress = self._answering(peer, message.term, message.round, message.match)
+        progress = self._progress_of(peer, message.term, message.round, message.match)
         if progress is None:
             return False
         journal = self._core.journal
         if message.ok:
             progress.matched(message.match, now_s)
-            progress.news_can_wait = message.hint == NEWS_CAN_WAIT
+            progress.notice_can_wait = message.hint == COMMIT_NOTICE_CAN_WAIT
             if progress.mode is Mode.INSTALL and progress.match + 1 >= journal.first:
                 progress.probe(now_s)
             # A response that confirms no new entries does not open the window.
@@ -407,34 +407,34 @@ class Replicator:
             progress.probe(now_s, at=next_index)
         return message.ok
 
-    def on_chunk_reply(self, peer: int, message: ImageReply, now_s: float) -> None:
+    def on_chunk_reply(self, peer: int, message: SnapshotReply, now_s: float) -> None:
         """Note how much of the snapshot a follower has, and send the next chunk."""
-        progress = self._answering(peer, message.term, message.round, message.match)
+        progress = self._progress_of(peer, message.term, message.round, message.match)
         if progress is None:
             return
         progress.matched(message.match, now_s)
-        image = progress.image
-        if progress.mode is not Mode.INSTALL or image is None:
+        snapshot = progress.snapshot
+        if progress.mode is not Mode.INSTALL or snapshot is None:
             return
-        if progress.match >= image.index or progress.match + 1 >= self._core.journal.first:
+        if progress.match >= snapshot.index or progress.match + 1 >= self._core.journal.first:
             progress.probe(now_s)
         elif message.pause_ms:
-            self._pause_image(progress, message.pause_ms, now_s)
-        elif message.image_id == image.image_id and progress.offset != message.offset <= image.total_bytes:
+            self._pause_snapshot(progress, message.pause_ms, now_s)
+        elif message.snapshot_id == snapshot.snapshot_id and progress.offset != message.offset <= snapshot.total_bytes:
             progress.offset = message.offset
             progress.due_s = now_s + self._core.timing.retry_s
             self._send_chunk(peer, progress, now_s)
 
-    def _pause_image(self, progress: Progress, pause_ms: int, now_s: float) -> None:
+    def _pause_snapshot(self, progress: Progress, pause_ms: int, now_s: float) -> None:
         """Restart the transfer later with the newest snapshot, because an older one pins unneeded files."""
         journal = self._core.journal
         progress.paused_until_s = now_s + pause_ms / 1000
         progress.offset = 0
-        if progress.image is not None and progress.image.index < journal.checkpoint_index:
-            progress.close_image()
-            progress.install(journal.open_image(), progress.paused_until_s)
+        if progress.snapshot is not None and progress.snapshot.index < journal.checkpoint_index:
+            progress.close_snapshot()
+            progress.install(journal.open_snapshot(), progress.paused_until_s)
 
-    def _answering(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
+    def _progress_of(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
         """Return the progress of a follower whose response counts, and record the heartbeat round it acknowledges."""
         if self._core.role_number != LEADER or term != self._core.term:
             return None

@@ -15,7 +15,7 @@ class Timing:
     heartbeat_s: float = 0.15
     # After the leader's connection closed, ask for votes this soon …
     disconnect_jitter_s: tuple[float, float] = (0.01, 0.06)
-    hurry_s: tuple[float, float] = (0.05, 0.15)  # … and again at this interval, for one election timeout
+    fast_retry_s: tuple[float, float] = (0.05, 0.15)  # … and again at this interval, for one election timeout
 
     def __post_init__(self) -> None:
         if not 0 < 3 * self.heartbeat_s <= self.election_s:
@@ -28,7 +28,7 @@ class Timing:
         """Return the longest randomised timeout. A leader steps down after this long without a majority."""
         return 2 * self.election_s
 
-    def patience_s(self, write_s: float) -> float:
+    def allowance_s(self, write_s: float) -> float:
         """Return how long an election may take if storing a vote takes `write_s`, because the voters store one, too."""
         return min(WRITES_AWAITED * write_s, WAITS_MAX * self.election_s)
 

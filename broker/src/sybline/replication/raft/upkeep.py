@@ -18,7 +18,7 @@ from sybline.util.binary import KEYS, NUMBERS
 SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some milliseconds
 SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause at least this many times as long
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
-WORK_LOOK_S: Final = 0.1  # poll interval while there is no work
+WORK_POLL_S: Final = 0.1  # poll interval while there is no work
 SCRUB_STEP_S: Final = 0.1  # with SCRUB_STEP_BYTES: 10 MiB a second
 SCRUB_AGAIN_S: Final = 6 * 3600.0  # from the end of a round to the next one
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
@@ -59,9 +59,9 @@ class Upkeep:
         """A checkpoint is on disk: from now on only the bodies that its state needs must stay."""
         self._survey_again_s = -math.inf
         self.wants_checkpoint = False
-        self._weigh()
+        self._check_dead_bytes()
 
-    def _weigh(self) -> None:
+    def _check_dead_bytes(self) -> None:
         """Decide whether dead files justify a checkpoint. This is slow, because it checks every file.
 
         No checkpoint is requested in the middle of a round. Files that the round finds dead afterwards, as of the same
@@ -75,7 +75,7 @@ class Upkeep:
         """Run the survey step and the file job that are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
-            self._look_on(now_s)
+            self._survey_some(now_s)
             ended_s = self._core.now_s()
             self._survey_due_s = ended_s + max(SURVEY_STEP_S, SURVEY_RESTS * (ended_s - now_s))
         if not self._is_working and now_s >= self._work_due_s:
@@ -83,13 +83,13 @@ class Upkeep:
 
     # ------------------------------------------------------------------ the survey
 
-    def _look_on(self, now_s: float) -> None:
+    def _survey_some(self, now_s: float) -> None:
         """Ask the state about the next few messages that are stored in cold files."""
         left = limits.SURVEY_RUNS
         for _ in range(limits.SURVEY_FILES):
             if left <= 0 or not self._next_survey(now_s):
                 return
-            left -= self._look(left)
+            left -= self._survey_slice(left)
 
     def _next_survey(self, now_s: float) -> bool:
         """Choose the next file unless one is being surveyed. Return False if there is nothing to do now."""
@@ -98,7 +98,7 @@ class Upkeep:
             if not self._to_survey and not self._begin_round(now_s):
                 if self._survey is not None:  # the last file of the round has gone meanwhile
                     self._survey = None
-                    self._weigh()
+                    self._check_dead_bytes()
                 return False
             self._survey = _Survey(self._to_survey.pop())
         return True
@@ -116,7 +116,7 @@ class Upkeep:
         self._to_survey = list(reversed(store.tier.files))
         return bool(self._to_survey)
 
-    def _look(self, runs_max: int) -> int:
+    def _survey_slice(self, runs_max: int) -> int:
         """Survey one slice of the current file. Return how many runs it had, or how many queues if they were more."""
         survey = self._survey
         assert survey is not None
@@ -137,7 +137,7 @@ class Upkeep:
             file.needs = Needs(applied, *nothing, needed, is_counted_only=True)
         else:
             file.needs = Needs(applied, survey.positions, survey.counts, needed)
-        self._weigh()
+        self._check_dead_bytes()
 
     # ------------------------------------------------------------------ file work
 
@@ -152,7 +152,7 @@ class Upkeep:
             self._is_scrubbing = work is not None
             self._scrub_due_s = now_s + (SCRUB_STEP_S if self._is_scrubbing else SCRUB_AGAIN_S)
         if work is None:
-            self._work_due_s = now_s + WORK_LOOK_S
+            self._work_due_s = now_s + WORK_POLL_S
             return
         run, done = work.run, work.done
         self._is_working = True
@@ -161,6 +161,6 @@ class Upkeep:
             self._is_working = False
             if store is self._core.journal.cold:
                 done()
-                self._weigh()
+                self._check_dead_bytes()
 
         self._core.start_file_work(lambda: self._core.journal.run_upkeep(store, run), finished)

@@ -60,8 +60,8 @@ def compare(survivors: Sequence[Survivor]) -> Outlook:
 
 def consent_token(survivor: Survivor) -> str:
     """Return the token for a survivor. It is valid only for the current content of its directory."""
-    facts = (survivor.identity, survivor.cluster_uid, survivor.term, survivor.position, survivor.configuration)
-    return hashlib.sha256(repr(facts).encode()).hexdigest()[:TOKEN_CHARACTERS]
+    fields = (survivor.identity, survivor.cluster_uid, survivor.term, survivor.position, survivor.configuration)
+    return hashlib.sha256(repr(fields).encode()).hexdigest()[:TOKEN_CHARACTERS]
 
 
 def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:

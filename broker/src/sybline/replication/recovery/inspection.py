@@ -89,7 +89,7 @@ def _find_configuration(place: DataDirectory, found: Contents) -> Configuration:
         raise CorruptData(path, 0, f"the configuration of the members: {error}") from error
 
 
-class FileFacts(Struct, frozen=True):
+class StoredFileInfo(Struct, frozen=True):
     """A file with records. If it has no entries, its indexes are 0."""
 
     name: str
@@ -128,7 +128,7 @@ class DirectoryFacts(Struct, frozen=True):
     first_index: int  # of the log
     last_index: int
     last_term: int
-    files: tuple[FileFacts, ...]
+    files: tuple[StoredFileInfo, ...]
 
 
 class Finding(Struct, frozen=True):
@@ -153,10 +153,10 @@ def inspect(files: Files, root: Path) -> DirectoryFacts:
         OSError: the disk failed.
     """
     with contextlib.closing(DataDirectory.open_to_read(files, root)) as place:
-        return _facts(place, verify_contents(place))
+        return _directory_info(place, verify_contents(place))
 
 
-def _facts(place: DataDirectory, found: Contents) -> DirectoryFacts:
+def _directory_info(place: DataDirectory, found: Contents) -> DirectoryFacts:
     vote, recovered = found.vote, found.recovered
     checkpoint, last = recovered.checkpoint, recovered.terms.last
     members: tuple[MemberInfo, ...] = ()
@@ -177,22 +177,22 @@ def _facts(place: DataDirectory, found: Contents) -> DirectoryFacts:
         first_index=recovered.index.first,
         last_index=last,
         last_term=recovered.terms.term(last),
-        files=(*map(_cold_facts, recovered.cold), *map(_segment_facts, recovered.index.segments)),
+        files=(*map(_cold_info, recovered.cold), *map(_segment_info, recovered.index.segments)),
     )
 
 
-def _cold_facts(cold: ColdFile) -> FileFacts:
+def _cold_info(cold: ColdFile) -> StoredFileInfo:
     entries = len(cold.offsets)
     first, last = (cold.base, cold.next_index - 1) if entries else (0, 0)
     name = cold.name
-    return FileFacts(cold.path.name, "cold", name.first, name.last, first, last, entries, cold.allocated)
+    return StoredFileInfo(cold.path.name, "cold", name.first, name.last, first, last, entries, cold.allocated)
 
 
-def _segment_facts(segment: Segment) -> FileFacts:
+def _segment_info(segment: Segment) -> StoredFileInfo:
     entries, sequence = len(segment.offsets), segment.header.sequence
     first, last = (segment.base, segment.next_index - 1) if entries else (0, 0)
     size = max(segment.length, segment.header.allocated)
-    return FileFacts(segment.path.name, "log", sequence, sequence, first, last, entries, size)
+    return StoredFileInfo(segment.path.name, "log", sequence, sequence, first, last, entries, size)
 
 
 def verify(files: Files, root: Path) -> list[Finding]:

@@ -20,7 +20,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Page
-from sybline.storage.checkpoints.page_files import PageFileFacts, page_file_name
+from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
 from sybline.storage.errors import CorruptData, check_format_version
 from sybline.storage.files import Files, number_in
 from sybline.storage.identity import FileOwner
@@ -84,7 +84,7 @@ _FILE = struct.Struct("<QQI")  # number, bytes, checksum
 
 
 @dataclass(frozen=True, slots=True)
-class CheckpointFacts:
+class CheckpointInfo:
     """The content of a root file, without the state. The index is 0 if there is no checkpoint."""
 
     index: int
@@ -93,7 +93,7 @@ class CheckpointFacts:
     configuration: bytes = b""  # of the members, as of the index
     # Ranges of segments that must exist: first and last sequence number.
     needed: tuple[tuple[int, int], ...] = ()
-    files: tuple[PageFileFacts, ...] = ()
+    files: tuple[PageFileInfo, ...] = ()
     next_page: int = 1  # larger than the number of every page
 
     @property
@@ -109,7 +109,7 @@ class CheckpointFacts:
         return [(checkpoint_name(self.index), self.root_bytes), *pages]
 
 
-NO_CHECKPOINT = CheckpointFacts(0, 0, 0)
+NO_CHECKPOINT = CheckpointInfo(0, 0, 0)
 
 
 def checkpoint_name(index: int) -> str:
@@ -122,7 +122,7 @@ def parse_checkpoint_name(name: str) -> int | None:
     return number_in(name, PREFIX, checkpoint_name)
 
 
-def write_root(files: Files, path: Path, owner: FileOwner, facts: CheckpointFacts, state: bytes) -> CheckpointFacts:
+def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo, state: bytes) -> CheckpointInfo:
     """Write a root file, read it back, and rename it durably. Return its metadata with the file's size.
 
     The names of the page files must be durable first, because names may reach the disk in any order.
@@ -136,17 +136,17 @@ def write_root(files: Files, path: Path, owner: FileOwner, facts: CheckpointFact
         FORMAT_VERSION,
         owner.cluster,
         owner.group,
-        facts.index,
-        facts.term,
-        facts.next_page,
-        len(facts.configuration),
-        len(facts.needed),
-        len(facts.files),
+        info.index,
+        info.term,
+        info.next_page,
+        len(info.configuration),
+        len(info.needed),
+        len(info.files),
         len(state),
     )[_SUMMED_FROM:]
-    rest += facts.configuration
-    rest += b"".join(_NEEDED.pack(*row) for row in facts.needed)
-    rest += b"".join(_FILE.pack(f.number, f.total_bytes, f.checksum) for f in facts.files)
+    rest += info.configuration
+    rest += b"".join(_NEEDED.pack(*row) for row in info.needed)
+    rest += b"".join(_FILE.pack(f.number, f.total_bytes, f.checksum) for f in info.files)
     head = MAGIC + struct.pack("<I", crc32(state, crc32(rest))) + rest
     temporary = path.with_name(path.name + ".tmp")
     with contextlib.closing(files.create(temporary)) as file:
@@ -158,7 +158,7 @@ def write_root(files: Files, path: Path, owner: FileOwner, facts: CheckpointFact
     return found
 
 
-def load_root(files: Files, path: Path, owner: FileOwner) -> tuple[CheckpointFacts, bytes]:
+def load_root(files: Files, path: Path, owner: FileOwner) -> tuple[CheckpointInfo, bytes]:
     """Read and verify a root file. Return its content and the root of the state.
 
     Raises:
@@ -181,13 +181,13 @@ def load_root(files: Files, path: Path, owner: FileOwner) -> tuple[CheckpointFac
         raise CorruptData(path, min(total, len(data)), f"{len(data)} bytes, the header says {total}")
     if crc32(memoryview(data)[_SUMMED_FROM:]) != crc:
         raise CorruptData(path, 0, "the checkpoint fails its checksum")
-    facts = CheckpointFacts(
+    info = CheckpointInfo(
         index,
         term,
         total,
         data[_HEADER.size : needed_at],
         tuple(_NEEDED.iter_unpack(data[needed_at:files_at])),
-        tuple(PageFileFacts(*row) for row in _FILE.iter_unpack(data[files_at:state_at])),
+        tuple(PageFileInfo(*row) for row in _FILE.iter_unpack(data[files_at:state_at])),
         next_page,
     )
-    return facts, data[state_at:]
+    return info, data[state_at:]

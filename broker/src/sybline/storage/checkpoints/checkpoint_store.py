@@ -15,7 +15,7 @@ from typing import Final
 from sybline import limits
 from sybline.storage.checkpoints.checkpoint import (
     NO_CHECKPOINT,
-    CheckpointFacts,
+    CheckpointInfo,
     Page,
     SavedState,
     StateCapture,
@@ -26,7 +26,7 @@ from sybline.storage.checkpoints.checkpoint import (
 )
 from sybline.storage.checkpoints.page_files import (
     PageFile,
-    PageFileFacts,
+    PageFileInfo,
     PageFileUse,
     PageFileWriter,
     files_to_rewrite,
@@ -45,7 +45,7 @@ def is_checkpoint_file(name: str) -> bool:
     return parse_checkpoint_name(name) is not None or parse_page_file_name(name) is not None
 
 
-def newest_checkpoint(files: Files, path: Path, owner: FileOwner, names: Iterable[str]) -> CheckpointFacts:
+def newest_checkpoint(files: Files, path: Path, owner: FileOwner, names: Iterable[str]) -> CheckpointInfo:
     """Find the newest checkpoint among these names and verify all its files.
 
     Raises:
@@ -56,19 +56,19 @@ def newest_checkpoint(files: Files, path: Path, owner: FileOwner, names: Iterabl
     if not found:
         return NO_CHECKPOINT
     root = path / checkpoint_name(max(found))
-    facts, _ = load_root(files, root, owner)
-    if facts.index != max(found):
-        raise CorruptData(root, 0, f"the checkpoint is of index {facts.index}")
-    for named in facts.files:
+    info, _ = load_root(files, root, owner)
+    if info.index != max(found):
+        raise CorruptData(root, 0, f"the checkpoint is of index {info.index}")
+    for named in info.files:
         file_path = path / page_file_name(named.number)
         with contextlib.closing(PageFile(files, file_path, owner, named)) as file:
             file.verify()
-    return facts
+    return info
 
 
-def stale_files(facts: CheckpointFacts, names: Iterable[str]) -> list[str]:
+def stale_files(info: CheckpointInfo, names: Iterable[str]) -> list[str]:
     """Return the checkpoint files that the newest checkpoint does not need."""
-    needed = {name for name, _ in facts.names()}
+    needed = {name for name, _ in info.names()}
     return [name for name in names if is_checkpoint_file(name) and name not in needed]
 
 
@@ -79,8 +79,8 @@ def load_saved(files: Files, path: Path, owner: FileOwner, index: int) -> SavedS
         CorruptData: the checkpoint is damaged.
     """
     root_path = path / checkpoint_name(index)
-    facts, root = load_root(files, root_path, owner)
-    opened = _open_all(files, path, owner, facts)
+    info, root = load_root(files, root_path, owner)
+    opened = _open_all(files, path, owner, info)
     file_of = {page: file for file in opened for page, _ in file.sizes()}
 
     def page(number: int) -> bytes:
@@ -95,10 +95,10 @@ def load_saved(files: Files, path: Path, owner: FileOwner, index: int) -> SavedS
     return SavedState(root, page, close)
 
 
-def _open_all(files: Files, path: Path, owner: FileOwner, facts: CheckpointFacts) -> list[PageFile]:
+def _open_all(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
     with contextlib.ExitStack() as undo:
         opened = []
-        for file in facts.files:
+        for file in info.files:
             opened.append(PageFile(files, path / page_file_name(file.number), owner, file))
             undo.callback(opened[-1].close)
         undo.pop_all()
@@ -116,17 +116,17 @@ class CheckpointJob:
     capture: StateCapture
     slice_bytes: int
     batch: list[Page] = field(default_factory=list)  # collected, but not written yet
-    written: list[PageFileFacts] = field(default_factory=list)
+    written: list[PageFileInfo] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # of the page files that this job wrote
     writer: PageFileWriter | None = None
-    facts: CheckpointFacts | None = None  # set when the checkpoint is durable
+    info: CheckpointInfo | None = None  # set when the checkpoint is durable
     is_whole: bool = False  # `batch` has the last pages
     given_up: bool = False  # because the disk is full, or another generation is in use now
 
     @property
     def is_done(self) -> bool:
         """Return whether the checkpoint is written or abandoned."""
-        return self.facts is not None or self.given_up
+        return self.info is not None or self.given_up
 
     def collect(self) -> None:
         """Take the next slice of the state, for the next `run`."""
@@ -137,7 +137,7 @@ class CheckpointJob:
 class CheckpointStore:
     """The newest checkpoint of a generation, and the writing of the next one."""
 
-    def __init__(self, files: Files, path: Path, owner: FileOwner, newest: CheckpointFacts, *, file_bytes: int) -> None:
+    def __init__(self, files: Files, path: Path, owner: FileOwner, newest: CheckpointInfo, *, file_bytes: int) -> None:
         """`path` is the directory of the generation. `newest` is the checkpoint that the start found in it.
 
         `file_bytes`: a page file of this size gets no more pages.
@@ -208,8 +208,8 @@ class CheckpointStore:
         writer, job.writer = job.writer, None
         if writer is not None:
             job.names.append(page_file_name(writer.number))
-            facts, sizes = writer.finish()
-            job.written.append(facts)
+            info, sizes = writer.finish()
+            job.written.append(info)
             self._sizes[writer.number] = sizes
 
     def _finish(self, job: CheckpointJob) -> None:
@@ -219,11 +219,11 @@ class CheckpointStore:
             # Names may reach the disk in any order. The root's name must not be there before those of its page files.
             self._files.sync_directory(self._path)
         next_page = max(self.next_page, job.capture.next_page)
-        facts = CheckpointFacts(job.index, job.term, 0, job.configuration, job.needed, (*kept, *job.written), next_page)
+        info = CheckpointInfo(job.index, job.term, 0, job.configuration, job.needed, (*kept, *job.written), next_page)
         path = self._path / checkpoint_name(job.index)
-        job.facts = write_root(self._files, path, self._owner, facts, job.capture.root())
+        job.info = write_root(self._files, path, self._owner, info, job.capture.root())
 
-    def _rewrite_emptiest(self, job: CheckpointJob) -> list[PageFileFacts]:
+    def _rewrite_emptiest(self, job: CheckpointJob) -> list[PageFileInfo]:
         """Copy the needed pages of files that are mostly unneeded. Return the old page files that stay."""
         live = set(job.capture.pages())
         before = {file.number: file for file in self.newest.files}
@@ -242,20 +242,20 @@ class CheckpointStore:
             self._copy(job, before[number], live)
         return [before[use.number] for use in uses if use.live_bytes and use.number not in chosen]
 
-    def _sizes_of(self, facts: PageFileFacts) -> dict[int, int]:
-        if facts.number not in self._sizes:
-            with contextlib.closing(self._open(facts)) as file:
-                self._sizes[facts.number] = dict(file.sizes())
-        return self._sizes[facts.number]
+    def _sizes_of(self, info: PageFileInfo) -> dict[int, int]:
+        if info.number not in self._sizes:
+            with contextlib.closing(self._open(info)) as file:
+                self._sizes[info.number] = dict(file.sizes())
+        return self._sizes[info.number]
 
-    def _copy(self, job: CheckpointJob, facts: PageFileFacts, live: set[int]) -> None:
-        with contextlib.closing(self._open(facts)) as file:
+    def _copy(self, job: CheckpointJob, info: PageFileInfo, live: set[int]) -> None:
+        with contextlib.closing(self._open(info)) as file:
             for number, _ in file.sizes():
                 if number in live:
                     self._write(job, [Page(number, file.read(number))])
 
-    def _open(self, facts: PageFileFacts) -> PageFile:
-        return PageFile(self._files, self._path / page_file_name(facts.number), self._owner, facts)
+    def _open(self, info: PageFileInfo) -> PageFile:
+        return PageFile(self._files, self._path / page_file_name(info.number), self._owner, info)
 
     def _take_back(self, job: CheckpointJob) -> None:
         job.given_up = True
@@ -271,11 +271,11 @@ class CheckpointStore:
 
     def end(self, job: CheckpointJob) -> bool:
         """Make the checkpoint the newest and remove files that it does not need. Return False if it was not written."""
-        job.capture.end(saved=job.facts is not None)
+        job.capture.end(saved=job.info is not None)
         self.next_page = max(self.next_page, job.capture.next_page)
-        if job.facts is None:
+        if job.info is None:
             return False
-        before, self.newest = self.newest, job.facts
+        before, self.newest = self.newest, job.info
         needed = {name for name, _ in self.newest.names()}
         self._stale += [name for name, _ in before.names() if name not in needed]
         known = {file.number for file in self.newest.files}

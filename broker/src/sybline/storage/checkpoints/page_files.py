@@ -39,7 +39,7 @@ def parse_page_file_name(name: str) -> int | None:
 
 
 @dataclass(frozen=True, slots=True)
-class PageFileFacts:
+class PageFileInfo:
     """The entry for a page file in the root file of a checkpoint."""
 
     number: int
@@ -77,7 +77,7 @@ class PageFileWriter:
         self._file.write_at(self.total_bytes, parts)
         self.total_bytes += sum(map(len, parts))
 
-    def finish(self) -> tuple[PageFileFacts, dict[int, int]]:
+    def finish(self) -> tuple[PageFileInfo, dict[int, int]]:
         """Write the index, sync, read everything back, and rename the file. The caller makes the name durable.
 
         Return its description for the root file, and the size of each page.
@@ -91,12 +91,12 @@ class PageFileWriter:
         with contextlib.closing(self._file):
             self._file.write_at(self.total_bytes, [index])
             self._file.sync()
-        facts = PageFileFacts(self.number, self.total_bytes + len(index), checksum)
-        with contextlib.closing(PageFile(self._files, self._temporary, self._owner, facts)) as written:
+        info = PageFileInfo(self.number, self.total_bytes + len(index), checksum)
+        with contextlib.closing(PageFile(self._files, self._temporary, self._owner, info)) as written:
             written.verify()
             sizes = dict(written.sizes())
         self._files.rename(self._temporary, self._path)
-        return facts, sizes
+        return info, sizes
 
     def close(self) -> None:
         """Close the file. It keeps its temporary name."""
@@ -106,13 +106,13 @@ class PageFileWriter:
 class PageFile:
     """A complete page file, open for reading."""
 
-    def __init__(self, files: Files, path: Path, owner: FileOwner, facts: PageFileFacts) -> None:
+    def __init__(self, files: Files, path: Path, owner: FileOwner, info: PageFileInfo) -> None:
         """Open the file and read its index.
 
         Raises:
-            CorruptData: the file is damaged, has a newer format, or is not the one that `facts` describes.
+            CorruptData: the file is damaged, has a newer format, or is not the one that `info` describes.
         """
-        self.facts = facts
+        self.info = info
         self.path = path
         self._sizes = array("I")
         self._sums = array("I")
@@ -128,7 +128,7 @@ class PageFile:
             raise
 
     def _load_index(self, file: File, owner: FileOwner) -> None:
-        path, expected = self.path, self.facts.total_bytes
+        path, expected = self.path, self.info.total_bytes
         header = file.read_at(0, _HEADER.size)
         if len(header) < _HEADER.size or header[: len(MAGIC)] != MAGIC:
             raise CorruptData(path, 0, "not a page file")
@@ -136,7 +136,7 @@ class PageFile:
         check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
         if (cluster, group) != (owner.cluster, owner.group):
             raise CorruptData(path, len(MAGIC), "the pages belong to another cluster or group")
-        if number != self.facts.number:
+        if number != self.info.number:
             raise CorruptData(path, 0, f"the file is page file {number}")
         if file.size() != expected:
             raise CorruptData(
@@ -145,7 +145,7 @@ class PageFile:
         end = file.read_at(expected - _END.size, _END.size)
         rows, checksum = _END.unpack(end)
         index_at = expected - _END.size - rows * _ROW.size
-        if checksum != self.facts.checksum or index_at < _HEADER.size:
+        if checksum != self.info.checksum or index_at < _HEADER.size:
             raise CorruptData(path, expected - _END.size, "not the file the checkpoint knows")
         index = file.read_at(index_at, rows * _ROW.size)
         if crc32(end[: _COUNT.size], crc32(index, crc32(header))) != checksum:

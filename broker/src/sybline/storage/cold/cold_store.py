@@ -142,7 +142,7 @@ class TierPlan:
 
 
 @dataclass(slots=True)
-class ScrubPlace:
+class ScrubPosition:
     """The progress of the current scrub, which re-reads and verifies all cold files."""
 
     file: ColdFile | None = None
@@ -182,7 +182,7 @@ class ColdStore:
         self._to_remove = [file.path for file in cold if not file.offsets]
         self._next_number = 1 + max((file.name.number for file in cold), default=0)
         self._is_full = False  # the last rewrite or sidecar found no space; the next checkpoint allows another try
-        self._scrub = ScrubPlace()
+        self._scrub = ScrubPosition()
         self.rewrites = 0  # number of finished rewrites
 
     # ------------------------------------------------------------------ with a checkpoint
@@ -331,8 +331,8 @@ class ColdStore:
     def dead_bytes(self, checkpoint_index: int) -> int:
         """Return how many bytes are unneeded and can be freed only after a new checkpoint.
 
-        Files that cannot be rewritten now, because an open snapshot needs them or the disk is full, count only if nothing
-        in them is needed.
+        Files that cannot be rewritten now, because an open snapshot needs them or the disk is full, count only if
+        nothing in them is needed.
         """
         found = 0
         for file in self.tier:
@@ -367,7 +367,7 @@ class ColdStore:
 
     def begin_scrub(self) -> None:
         """Begin a scrub of all current files."""
-        self._scrub = ScrubPlace(left=list(reversed(self.tier.files)))
+        self._scrub = ScrubPosition(left=list(reversed(self.tier.files)))
 
 
 def _is_mostly_dead(file: ColdFile) -> bool:

@@ -17,7 +17,7 @@ from sybline.storage.files import File, Files
 from sybline.storage.log.records import RECORD_BYTES, Entry, decode_entry, payload_bytes_at
 from sybline.storage.log.segment import Segment
 
-PIECE_BYTES: Final = 1024 * 1024  # size of one read
+READ_BYTES: Final = 1024 * 1024  # size of one read
 # Two spans with a smaller gap are read as one, because each read makes the thread wait for the GIL.
 GAP_BYTES: Final = 64 * 1024
 
@@ -55,8 +55,8 @@ def read_through(files: Files, spans: Iterable[Span]) -> None:
     """
     for path, start, end in joined(spans):
         with contextlib.suppress(OSError), contextlib.closing(files.open(path)) as file:
-            for offset in range(start, end, PIECE_BYTES):
-                file.read_at(offset, min(PIECE_BYTES, end - offset))
+            for offset in range(start, end, READ_BYTES):
+                file.read_at(offset, min(READ_BYTES, end - offset))
 
 
 OPEN_FILES_MAX = 64

@@ -134,7 +134,7 @@ def create_segment(files: Files, segment: Segment, segment_bytes: int) -> File:
     return file
 
 
-def mend_tail(files: Files, segment: Segment, durable: int) -> File:
+def repair_tail(files: Files, segment: Segment, durable: int) -> File:
     """Make the tail durable as it was read, clear the space after it, and return it open for writing.
 
     This works in place, and so on a full disk. The first `durable` bytes are known to be on disk and are not changed.

@@ -284,7 +284,7 @@ class SegmentedLog(ABC):
         self._last = last
 
     @abstractmethod
-    def _cut_floor(self) -> int:
+    def _truncation_floor(self) -> int:
         """Return the highest index that must not be removed from the end of the log."""
 
     def truncate_from(self, index: int) -> None:
@@ -295,8 +295,8 @@ class SegmentedLog(ABC):
         """
         if index > self._last:
             return
-        if index <= self._cut_floor():
-            raise LogRangeError(f"cut at {index}, but {self._cut_floor()} must stay")
+        if index <= self._truncation_floor():
+            raise LogRangeError(f"cut at {index}, but {self._truncation_floor()} must stay")
         self._terms.truncate_from(index)
         self._recent.truncate_from(index)
         self._index.truncate_from(index)

@@ -22,7 +22,7 @@ from zlib_ng.zlib_ng import crc32
 from sybline.storage.checkpoints.checkpoint import SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved
 from sybline.storage.cold.cold_file import verify_records
-from sybline.storage.errors import BadImage, CorruptData, LogRangeError
+from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
 from sybline.storage.files import File, Files
 from sybline.storage.generation import Recovered, is_kept_name, recover_generation
 from sybline.storage.identity import FileOwner
@@ -39,7 +39,7 @@ FIXED_BYTES: Final = _FIXED.size
 
 
 @dataclass(frozen=True, slots=True)
-class ImageHeader:
+class SnapshotHeader:
     """The index and term of a snapshot, and the files in it."""
 
     index: int
@@ -62,60 +62,60 @@ def header_bytes(fixed: bytes, owner: FileOwner) -> int:
     """Return the size of the whole header, which its first `FIXED_BYTES` bytes tell.
 
     Raises:
-        BadImage: the bytes are not a snapshot, or it has another format version or belongs to another cluster.
+        BadSnapshot: the bytes are not a snapshot, or it has another format version or belongs to another cluster.
     """
     magic, version, cluster, group, *_, files = _FIXED.unpack(fixed)
     if magic != MAGIC or version != FORMAT_VERSION:
-        raise BadImage(f"not an image of format {FORMAT_VERSION}")
+        raise BadSnapshot(f"not a snapshot of format {FORMAT_VERSION}")
     if (cluster, group) != (owner.cluster, owner.group):
-        raise BadImage("the image belongs to another cluster or group")
+        raise BadSnapshot("the snapshot belongs to another cluster or group")
     if not 1 <= files <= FILES_MAX:
-        raise BadImage(f"an image of {files} files")
+        raise BadSnapshot(f"a snapshot of {files} files")
     return int(_FIXED.size + files * _ROW.size + _CRC.size)
 
 
-def decode_header(data: bytes) -> ImageHeader:
+def decode_header(data: bytes) -> SnapshotHeader:
     """Return the header. The receiver checks that the names are those of storage files.
 
     Raises:
-        BadImage: the checksum does not match, or a name is not plain ASCII or appears twice.
+        BadSnapshot: the checksum does not match, or a name is not plain ASCII or appears twice.
     """
     end = len(data) - _CRC.size
     if crc32(data[:end]) != _CRC.unpack_from(data, end)[0]:
-        raise BadImage("the header of the image fails its checksum")
+        raise BadSnapshot("the header of the snapshot fails its checksum")
     *_, index, term, _count = _FIXED.unpack_from(data)
     rows = tuple(
         (name.rstrip(b"\0").decode("ascii", "replace"), size)
         for name, size in _ROW.iter_unpack(data[_FIXED.size : end])
     )
     if len({name for name, _ in rows}) != len(rows):
-        raise BadImage("the image has a file twice")
-    return ImageHeader(index, term, rows)
+        raise BadSnapshot("the snapshot has a file twice")
+    return SnapshotHeader(index, term, rows)
 
 
-class Image:
+class Snapshot:
     """A snapshot that is being sent. Its files are not removed until it is closed."""
 
     def __init__(
         self,
         files: Files,
-        header: ImageHeader,
+        header: SnapshotHeader,
         owner: FileOwner,
         directory: Path,
         *,
-        image_id: int,
-        closed: Callable[["Image"], None],
+        snapshot_id: int,
+        closed: Callable[["Snapshot"], None],
     ) -> None:
         """`directory` has the files that the header names. They do not change until `closed` is called."""
         self.index = header.index
         self.term = header.term
-        self.image_id = image_id
+        self.snapshot_id = snapshot_id
         self.names = frozenset(name for name, _ in header.files)
         self._files = files
         self._closed = closed
         self._header = header.encode(owner)
-        self._pieces = [(directory / name, size) for name, size in header.files]
-        self._starts = list(accumulate((size for _, size in self._pieces), initial=len(self._header)))
+        self._parts = [(directory / name, size) for name, size in header.files]
+        self._starts = list(accumulate((size for _, size in self._parts), initial=len(self._header)))
         self.total_bytes = self._starts[-1]
         self._file: File | None = None
         self._path: Path | None = None
@@ -128,10 +128,10 @@ class Image:
             LogRangeError: the snapshot was closed.
         """
         if not self._is_open:
-            raise LogRangeError("the image is closed")
+            raise LogRangeError("the snapshot is closed")
         parts = [self._header[offset : offset + size]] if offset < len(self._header) else []
         number = max(bisect_right(self._starts, offset) - 1, 0)
-        for start, (path, length) in zip(self._starts[number:], self._pieces[number:], strict=False):
+        for start, (path, length) in zip(self._starts[number:], self._parts[number:], strict=False):
             begin, end = max(offset, start), min(offset + size, start + length)
             if start >= offset + size:
                 break
@@ -163,7 +163,7 @@ class Announced:
     index: int
     term: int
     total_bytes: int
-    image_id: int
+    snapshot_id: int
 
 
 class Verified:
@@ -198,7 +198,7 @@ class Installation:
         self.index = announced.index
         self.term = announced.term
         self.total_bytes = announced.total_bytes
-        self.image_id = announced.image_id
+        self.snapshot_id = announced.snapshot_id
         self.received = 0
         self.path = path
         self._files = files
@@ -207,7 +207,7 @@ class Installation:
         self._ended = ended
         self._head = b""
         # The files that are not begun yet, the next one last.
-        self._pieces: list[tuple[Path, int]] = []
+        self._parts: list[tuple[Path, int]] = []
         self._written: list[Path] = []
         self._file: File | None = None
         self._at = 0  # offset in the current file
@@ -221,7 +221,7 @@ class Installation:
 
         Raises:
             LogRangeError: the offset is not `received`, or there are more bytes than announced.
-            BadImage: the stream is not the announced snapshot.
+            BadSnapshot: the stream is not the announced snapshot.
             OSError: the disk failed. The old generation is still in use, so the snapshot may be abandoned.
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
@@ -231,7 +231,7 @@ class Installation:
         if not self._written and self._file is None:
             rest = self._take_header(data)
         while rest:
-            rest = self._take_piece(rest)
+            rest = self._write_file_part(rest)
 
     def _take_header(self, data: bytes) -> bytes:
         """Collect the header, and return the bytes behind it."""
@@ -240,40 +240,40 @@ class Installation:
             return b""
         size = header_bytes(self._head[:FIXED_BYTES], self._owner)
         if size > self.total_bytes:
-            raise BadImage("the header is longer than the image")
+            raise BadSnapshot("the header is longer than the snapshot")
         if len(self._head) < size:
             return b""
         header, rest = decode_header(self._head[:size]), self._head[size:]
         self._head = b""
         if (header.index, header.term) != (self.index, self.term):
-            raise BadImage(f"the image is of index {header.index}, term {header.term}")
+            raise BadSnapshot(f"the snapshot is of index {header.index}, term {header.term}")
         if size + header.content_bytes != self.total_bytes:
-            raise BadImage("the sizes in the image do not add up")
+            raise BadSnapshot("the sizes in the snapshot do not add up")
         self._plan(header)
         return rest
 
-    def _plan(self, header: ImageHeader) -> None:
+    def _plan(self, header: SnapshotHeader) -> None:
         foreign = [name for name, _ in header.files if not is_kept_name(name)]
         if foreign:
-            raise BadImage(f"the image has a foreign file, {foreign[0]!r}")
-        self._pieces = [(self.path / name, size) for name, size in reversed(header.files)]
-        self._next_piece()
+            raise BadSnapshot(f"the snapshot has a foreign file, {foreign[0]!r}")
+        self._parts = [(self.path / name, size) for name, size in reversed(header.files)]
+        self._next_file()
 
-    def _next_piece(self) -> None:
+    def _next_file(self) -> None:
         if self._file is not None:
             self._file.close()
             self._file = None
-        if self._pieces:
-            path, self._left = self._pieces.pop()
+        if self._parts:
+            path, self._left = self._parts.pop()
             self._file, self._at = self._files.create(path), 0
             self._written.append(path)
 
-    def _take_piece(self, data: bytes) -> bytes:
+    def _write_file_part(self, data: bytes) -> bytes:
         """Write to the current file, and return the bytes that belong to the next one."""
         while self._left == 0 and self._file is not None:
-            self._next_piece()
+            self._next_file()
         if self._file is None:
-            raise BadImage("bytes behind the end of the image")
+            raise BadSnapshot("bytes behind the end of the snapshot")
         part = data[: self._left]
         self._file.write_at(self._at, [part])
         self._at += len(part)
@@ -284,18 +284,18 @@ class Installation:
         """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
 
         Raises:
-            BadImage: the snapshot is incomplete or damaged; it may be abandoned.
+            BadSnapshot: the snapshot is incomplete or damaged; it may be abandoned.
             OSError: the disk failed.
         """
-        if self.received != self.total_bytes or self._left or self._pieces:
-            raise BadImage(f"{self.received} of {self.total_bytes} bytes were received")
+        if self.received != self.total_bytes or self._left or self._parts:
+            raise BadSnapshot(f"{self.received} of {self.total_bytes} bytes were received")
         if self._file is not None:
             self._file.close()
             self._file = None
         try:
             self._verified = self._verify()
         except CorruptData as error:
-            raise BadImage(str(error)) from error
+            raise BadSnapshot(str(error)) from error
 
     def _verify(self) -> Verified:
         for path in self._written:
@@ -306,7 +306,7 @@ class Installation:
         recovered = recover_generation(self._files, self.path, self._owner, last_segment=1, complete=True)
         found = recovered.checkpoint
         if (found.index, found.term, recovered.terms.last) != (self.index, self.term, self.index):
-            raise BadImage(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
+            raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
         for cold in recovered.cold:
             verify_records(self._files, cold, cold.first_record, cold.length)
         with contextlib.ExitStack() as undo:
@@ -322,13 +322,13 @@ class Installation:
         If the log already has the last entry of the snapshot, the log stays in use and only the state is restored.
 
         Raises:
-            BadImage: the snapshot is incomplete or damaged. It is abandoned, and nothing has changed.
+            BadSnapshot: the snapshot is incomplete or damaged. It is abandoned, and nothing has changed.
             OSError: the member must stop.
         """
         try:
             if self._verified is None:
                 self.run_verify()
-        except BadImage:
+        except BadSnapshot:
             self.abandon()
             raise
         verified = self._verified

@@ -10,7 +10,7 @@ INTERVAL_S = 10.0  # length of the rate-limit window
 LINES_MAX = 8  # lines per window, each with a different reason
 
 
-class RareWarnings:
+class RateLimitedWarnings:
     """Rate-limits one kind of warning. The next logged line reports how many were suppressed."""
 
     def __init__(self) -> None:

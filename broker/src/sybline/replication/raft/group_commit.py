@@ -20,19 +20,19 @@ from sybline import limits
 EXPECTED_KEPT: Final = 0.9
 
 
-class Gathering:
+class GroupCommit:
     """Counts the pending proposals of this member, and estimates how many more to expect."""
 
     __slots__ = (
-        "_came_beside",
+        "_arrived_in_flight",
+        "_check_s",
+        "_checked_s",
         "_ends_s",
         "_expected",
         "_last",
-        "_look_s",
-        "_looked_s",
         "_work_s",
         "_worked_s",
-        "is_on",
+        "is_lingering",
         "wait_s",
         "waiting",
     )
@@ -41,49 +41,49 @@ class Gathering:
         """`wait_s` is the longest linger time. `work_s` returns the total busy time of the event loop's thread."""
         self.wait_s = wait_s
         self._work_s = work_s
-        self.is_on = False  # whether the pending proposals are lingering
+        self.is_lingering = False  # whether the pending proposals are lingering
         self.waiting = 0  # number of pending proposals
         self._ends_s = -math.inf  # when they are flushed at the latest
-        self._looked_s = self._worked_s = 0.0  # time of the last check or flush, and `work_s` at that time
-        self._look_s = 0.0  # when the next check is due
+        self._checked_s = self._worked_s = 0.0  # time of the last check or flush, and `work_s` at that time
+        self._check_s = 0.0  # when the next check is due
         self._expected = 0  # expected number of proposals in a batch
         self._last = 0  # size of the last batch
-        self._came_beside = 0  # proposals that arrived while it was in flight, and so are from other callers
+        self._arrived_in_flight = 0  # proposals that arrived while it was in flight, and so are from other callers
 
     @property
     def due_s(self) -> float:
         """Return when the next tick is needed, or inf if no proposals are lingering."""
-        return min(self._ends_s, self._look_s) if self.is_on else math.inf
+        return min(self._ends_s, self._check_s) if self.is_lingering else math.inf
 
-    def came(self, *, under_way: int) -> None:
-        """Count a new proposal. `under_way` is the number of commands in flight ahead of it."""
+    def on_proposal(self, *, in_flight: int) -> None:
+        """Count a new proposal. `in_flight` is the number of commands in flight ahead of it."""
         self.waiting += 1
-        if under_way:
-            self._came_beside += 1
-        if not self._expects_company(under_way):
-            self.is_on = False  # all expected callers have proposed
+        if in_flight:
+            self._arrived_in_flight += 1
+        if not self._expects_more(in_flight):
+            self.is_lingering = False  # all expected callers have proposed
 
-    def _expects_company(self, under_way: int) -> bool:
-        return under_way > 0 or self.waiting < self._expected
+    def _expects_more(self, in_flight: int) -> bool:
+        return in_flight > 0 or self.waiting < self._expected
 
-    def goes_on(self, now_s: float, *, under_way: int) -> bool:
+    def should_linger(self, now_s: float, *, in_flight: int) -> bool:
         """Return whether the pending proposals should wait for more, instead of being flushed now."""
-        self.is_on = self.waiting > 0 and now_s < self._ends_s and self._expects_company(under_way)
-        if self.is_on and now_s >= self._look_s:
+        self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more(in_flight)
+        if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()
-            self.is_on = 2 * (worked_s - self._worked_s) >= now_s - self._looked_s
-            self._looked_s, self._worked_s, self._look_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
-        return self.is_on
+            self.is_lingering = 2 * (worked_s - self._worked_s) >= now_s - self._checked_s
+            self._checked_s, self._worked_s, self._check_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
+        return self.is_lingering
 
     def end(self) -> None:
         """Record that no proposal is pending any more."""
-        self.is_on = False
+        self.is_lingering = False
         self.waiting = 0
 
-    def left(self, commands: int, now_s: float, *, under_way: int) -> None:
-        """Record a flushed batch. `under_way` is the number of earlier commands that have no reply yet."""
-        callers = max(commands + under_way, self._last + self._came_beside)
+    def on_flush(self, commands: int, now_s: float, *, in_flight: int) -> None:
+        """Record a flushed batch. `in_flight` is the number of earlier commands that have no reply yet."""
+        callers = max(commands + in_flight, self._last + self._arrived_in_flight)
         self._expected = max(callers, int(self._expected * EXPECTED_KEPT))
-        self._last, self._came_beside = commands, 0
-        self._looked_s, self._worked_s, self._look_s = now_s, self._work_s(), now_s
+        self._last, self._arrived_in_flight = commands, 0
+        self._checked_s, self._worked_s, self._check_s = now_s, self._work_s(), now_s
         self._ends_s = now_s + self.wait_s
