@@ -186,7 +186,7 @@ def test_a_paused_follower_gets_the_newest_image_so_that_the_leader_need_not_kee
     stage.finish_background(LEADER)
     assert stage.journal(LEADER).checkpoint_index > before
     pass_heartbeats(stage, 2)
-    image = stage.nodes[LEADER].replicator.progress[BEHIND].image
+    image = stage.nodes[LEADER].replicator.progress[BEHIND].snapshot
     assert image is not None
     assert image.index == stage.journal(LEADER).checkpoint_index
 
