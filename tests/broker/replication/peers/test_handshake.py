@@ -105,7 +105,7 @@ def test_a_refused_member_is_told_the_reason_after_the_proofs() -> None:
     dialer.received(*own_proof)
     with pytest.raises(RejectedByPeer) as told:
         dialer.received(*refusal)
-    assert (told.value.member, told.value.refusal) == (1, STRANGE)
+    assert (told.value.member, told.value.rejection) == (1, STRANGE)
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
 
@@ -119,7 +119,7 @@ def test_the_dialer_judges_too() -> None:
         dialer.received(*own_proof)
     with pytest.raises(RejectedByPeer) as told:
         acceptor.received(*refused.value.frames[0])
-    assert told.value.refusal == STRANGE
+    assert told.value.rejection == STRANGE
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
 
