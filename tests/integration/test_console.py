@@ -52,7 +52,7 @@ async def page(console: str) -> AsyncIterator[Page]:
         wrong = watch_for_faults(opened, console)
         await opened.goto("/")
         await log_in(opened)
-        await expect(opened.get_by_role("heading", level=1)).to_have_text("All members serve.")
+        await expect(opened.get_by_role("heading", level=1)).to_have_text("All members are ready.")
         yield opened
     assert [text for text in wrong if not re.search("status of 50[34]", text)] == [], "without a leader"
 
@@ -60,15 +60,15 @@ async def page(console: str) -> AsyncIterator[Page]:
 async def test_a_person_sees_members_die_and_what_that_means(page: Page, cluster: Cluster) -> None:
     heading, meaning = page.get_by_role("heading", level=1), page.locator(".verdict p")
     cluster[3].kill()
-    await expect(heading).to_have_text("member-3 is away.")
-    await expect(meaning).to_contain_text("none of them may fail now")
+    await expect(heading).to_have_text("member-3 is unreachable.")
+    await expect(meaning).to_contain_text("no further failure")
     cluster[2].kill()
-    await expect(heading).to_contain_text("no member leads")
-    await expect(meaning).to_contain_text("What was acknowledged is safe")
+    await expect(heading).to_contain_text("no leader")
+    await expect(meaning).to_contain_text("Confirmed messages are safe")
     await page.reload()  # the user is still logged in, though no member can say who it is
-    await expect(heading).to_contain_text("no member leads")
+    await expect(heading).to_contain_text("no leader")
     await page.get_by_role("link", name="Queues").click()
     await expect(page.get_by_role("alert")).to_contain_text("it has no leader, or cannot be reached")
     await page.get_by_role("link", name="Overview").click()
     await cluster.restart()
-    await expect(heading).to_have_text("All members serve.")
+    await expect(heading).to_have_text("All members are ready.")

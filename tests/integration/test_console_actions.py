@@ -120,9 +120,9 @@ async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -
     )
     await page.goto("/queues?name=orders")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
-    await expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Look again"])
+    await expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Refresh"])
     await page.goto("/members")  # a page that this user may not use leads to the first one
-    await expect(page.get_by_role("heading", level=1)).to_have_text("The cluster answers.")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("The cluster is available.")
 
 
 async def test_the_name_of_a_queue_is_text_whatever_is_in_it(page: Page, client: Client) -> None:
@@ -170,9 +170,9 @@ async def test_a_dead_letter_is_shown_as_it_was_sent_and_goes_back(page: Page, c
     await page.get_by_role("link", name="orders").click()
     await page.get_by_role("button", name="9007199254740993").click()
     await expect(page.locator("pre")).to_have_text('{\n  "id": 9007199254740993,\n  "price": 1.50\n}')
-    await page.locator("tr.full").get_by_role("button", name="Move back").click()
+    await page.locator("tr.full").get_by_role("button", name="Redrive").click()
     await expect(page.locator("dialog code")).to_contain_text("sybline queues redrive orders-dlq --id ")
-    await fill(page, "Move back", "Done.")
+    await fill(page, "Redrive", "Done.")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
     assert len(await client.fetch("orders")) == 1
 
@@ -189,12 +189,14 @@ async def test_dead_letters_go_back_by_reason(page: Page, api: Api, client: Clie
             message.give_back()
     await log_in(page)
     await page.get_by_role("link", name="Dead letters", exact=True).click()
-    await expect(page.get_by_role("row", name="orders")).to_contain_text("2 failed too often, 1 rejected by a consumer")
-    await page.get_by_role("button", name="Move back").click()
-    await page.get_by_label("Which").select_option("rejected by a consumer")
+    await expect(page.get_by_role("row", name="orders")).to_contain_text(
+        "2 reached max attempts, 1 rejected by a consumer"
+    )
+    await page.get_by_role("button", name="Redrive").click()
+    await page.get_by_label("Reason").select_option("rejected by a consumer")
     await expect(page.locator("dialog code")).to_have_text("sybline queues redrive orders-dlq --reason discarded")
-    others = "the others have another reason, found no room, or consumers took them."
-    await fill(page, "Move back", f"1 message moved; {others}")
+    others = "the others have another reason, did not fit into the target queue, or were consumed."
+    await fill(page, "Redrive", f"1 message moved; {others}")
     assert [body for _, body in await client.fetch("orders")] == [b"wrong"]
 
 
@@ -237,7 +239,7 @@ async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: 
     await page.keyboard.press("Enter")
     rows = page.locator("tbody tr")
     await expect(rows).to_have_count(50)  # one short answer is enough for what is in sight
-    await expect(page.get_by_text("4,900 more queues are on their way.")).to_be_visible()
+    await expect(page.get_by_text("4,900 more queues are loading.")).to_be_visible()
     all_may_come.set()
     await expect(page.get_by_role("button", name="All 5,000")).to_be_visible()
     await expect(rows).to_have_count(50)

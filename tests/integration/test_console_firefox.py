@@ -23,7 +23,7 @@ async def test_firefox_logs_in_and_shows_the_overview_and_a_queue(tmp_path: Path
         await tab.open(console)
         await tab.wait_text("h1", "Log in")
         await tab.run(LOG_IN)
-        await tab.wait_text("h1", "All members serve.")
+        await tab.wait_text("h1", "All members are ready.")
         await tab.wait_text(".todo", "payments-dlq")
         await tab.run("document.querySelector('.todo a').click()")
         await tab.wait_text("h1", "reports")

@@ -37,12 +37,12 @@ TRAFFIC = {
 }
 # Path of each page, and an element that is there once the page shows what it asked for.
 PAGES = {
-    "overview": ("/", "text=certificate for clients ends in 9 d"),
+    "overview": ("/", "text=Client certificate expires in 9 days"),
     "queues": ("/queues", "tbody tr"),
     "queue": ("/queues?name=orders", "main:has(.consumers td) tbody .body"),
-    "dead-letters": ("/dead-letters", "td:text('failed too often')"),
+    "dead-letters": ("/dead-letters", "td:text('reached max attempts')"),
     "consumers": ("/consumers", "tbody tr"),
-    "members": ("/members", "text=certificate for peers ends in 9 d"),
+    "members": ("/members", "text=Peer certificate expires in 9 days"),
     "users": ("/users", "tbody tr"),
 }
 

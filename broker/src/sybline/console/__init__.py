@@ -1,6 +1,6 @@
-"""The web console: static pages, and a process that calls members for them with the session of the user.
+"""The web console: static pages, and a process that calls members for them with the user's session.
 
-The process keeps no secret and nothing that must not be lost. `gateway.py` calls members, `members.py` puts
-together what they say of themselves, `history.py` remembers the last minutes of the queues that users look at, and
-`troubles.py` decides which queues need attention. `browser.py` has what concerns proxies, cookies and CSRF.
+The process holds no secrets and no durable state. `gateway.py` calls members, `members.py` collects their status,
+`history.py` keeps the last minutes of the queues that users view, and `troubles.py` decides which queues need
+attention. `browser.py` handles proxies, cookies and CSRF.
 """

@@ -1,4 +1,4 @@
-"""The console's pages and what they ask for. Each answer comes from a member, for the user of the cookie."""
+"""The console's pages and their JSON API. Every request is forwarded to a member with the cookie's session."""
 
 import asyncio
 import contextlib
@@ -61,12 +61,12 @@ _HEADERS: Final = (
     (b"referrer-policy", b"no-referrer"),
     (b"cache-control", b"no-cache"),
 )
-_FIRST: Final = 100  # queues that a page shows until it has all of them
-_SMALL_BYTES: Final = limits.STRANGERS_REQUEST_BYTES_MAX  # of a request body
+_FIRST_PAGE_SIZE: Final = 100  # The queues page shows this many until the full list has loaded.
+_SMALL_BYTES: Final = limits.STRANGERS_REQUEST_BYTES_MAX  # Request body limit without a session.
 _LOGIN_FIELDS: Final = {"user": str, "password": str}
 _LOGIN_VALUES_MAX: Final = 100
-_TROUBLED: Final = 5  # queues on the first page
-_NO_ANSWER: Final = "the cluster does not answer: it has no leader, or cannot be reached"
+_TROUBLED_MAX: Final = 5  # Number of queues that the overview lists.
+_UNAVAILABLE: Final = "the cluster is unavailable: it has no leader, or cannot be reached"
 
 
 class Console:
@@ -109,7 +109,7 @@ class Console:
                 Middleware(AnyPrefix),
             ],
             exception_handlers={
-                grpc.aio.AioRpcError: _refused,
+                grpc.aio.AioRpcError: _rpc_error,
                 CallError: _malformed,
                 HTTPException: _no_route,
             },
@@ -133,37 +133,39 @@ class Console:
             return JSONResponse({"message": problem, "reason": "HTTPS_REQUIRED"}, status_code=400)
         cookie = self._cookie(request)
         token = await self._gateway.log_in(*await _read_login(request))
-        answer = JSONResponse({})
-        answer.set_cookie(cookie.name, token, **cookie.attributes)
-        return answer
+        response = JSONResponse({})
+        response.set_cookie(cookie.name, token, **cookie.attributes)
+        return response
 
     async def _log_out(self, request: Request) -> Response:
         session = self._session(request)
         if session.token:
-            # Without a leader, the session ends by time. This browser must forget it in any case.
+            # Without a leader, the session expires later. The browser must drop the cookie in any case.
             with contextlib.suppress(grpc.aio.AioRpcError):
                 await session.call("LogOut", mq_pb2.LogOutRequest())
-        answer = JSONResponse({})
+        response = JSONResponse({})
         cookie = self._cookie(request)
-        answer.delete_cookie(cookie.name, **cookie.attributes)
-        return answer
+        response.delete_cookie(cookie.name, **cookie.attributes)
+        return response
 
     async def _me(self, request: Request) -> Response:
-        """Return the cluster's name, and the user of the cookie with its rights. Without a session, the user is ""."""
+        """Return the cluster's name and the session's user with its permissions. Without a session, the user is ""."""
         try:
-            answer = await self._session(request).call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+            response = await self._session(request).call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.UNAUTHENTICATED:
                 raise
-            answer = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
-        cluster = self._name or answer.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
-        return JSONResponse({**show_message(answer), "cluster": cluster, "problem": self._explain_plain_http(request)})
+            response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
+        cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
+        return JSONResponse(
+            {**show_message(response), "cluster": cluster, "problem": self._explain_plain_http(request)}
+        )
 
     def _session(self, request: Request) -> UserSession:
         token = request.cookies.get(self._cookie(request).name, "")
         return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "")
 
-    # --- looking ---
+    # --- reads ---
     async def _members(self, request: Request) -> Response:
         session = self._session(request)
         try:
@@ -179,13 +181,13 @@ class Console:
         return JSONResponse({"queues": self._show(queues), "total": len(queues)})
 
     async def _first_queues(self, request: Request) -> Response:
-        """Return the first queues by name, for the time until the browser has all: those may take many calls."""
-        asked = pb.ListQueuesRequest(page_size=_FIRST)
-        page: pb.ListQueuesResponse = await self._session(request).call("Queues.ListQueues", asked)
+        """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
+        call_request = pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
+        page: pb.ListQueuesResponse = await self._session(request).call("Queues.ListQueues", call_request)
         return JSONResponse({"queues": self._show(page.queues), "total": page.total})
 
     def _show(self, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
-        """Return what pages list of these queues, and take a sample of them."""
+        """Sample these queues and return their rows."""
         self._history.take(queues, self._clock.monotonic_s())
         return [self._history.show(queue) for queue in queues]
 
@@ -196,23 +198,23 @@ class Console:
         return JSONResponse({"queues": holding, "total": len(queues)})
 
     async def _traffic(self, request: Request) -> Response:
-        """Return the last minutes of all queues together, and the queues that need attention most."""
+        """Return the recent traffic of all queues combined, and the queues that most need attention."""
         queues = await _list_queues(self._session(request))
         troubled = [shown for shown in self._show(queues) if shown["trouble"]]
         troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
         ready, rates_in, rates_out = self._history.sums(queues)
-        queues_shown = {"total": len(queues), "troubled": len(troubled), "first": troubled[:_TROUBLED]}
+        queues_shown = {"total": len(queues), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
         return JSONResponse({**queues_shown, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _queue(self, request: Request) -> Response:
-        asked = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
-        answer: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", asked)
-        [shown] = self._show([answer.queue])
-        ready, rates_in, rates_out = self._history.rings(answer.queue.name)
-        queue = show_message(answer.queue)
+        call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
+        response: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", call_request)
+        [shown] = self._show([response.queue])
+        ready, rates_in, rates_out = self._history.rings(response.queue.name)
+        queue = show_message(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
-    # --- doing ---
+    # --- changes ---
     async def _call(self, request: Request) -> Response:
         """Call a method of the gRPC API with JSON, as REST does."""
         service = SERVICES.get(request.path_params["service"])
@@ -223,9 +225,9 @@ class Console:
         # Parsing a large body takes much memory, so a member checks the session first.
         if "transfer-encoding" in request.headers or int(request.headers.get("content-length", 0)) > _SMALL_BYTES:
             await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-        asked = read_message(await read_body(request), GetMessageClass(method.input_type)())
+        call_request = read_message(await read_body(request), GetMessageClass(method.input_type)())
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
-        return JSONResponse(show_message(await session.call(name, asked, within_s=CALL_S)))
+        return JSONResponse(show_message(await session.call(name, call_request, within_s=CALL_S)))
 
 
 async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
@@ -268,10 +270,10 @@ async def _malformed(_: Request, error: Exception) -> Response:
     return JSONResponse({"message": error.text, "reason": error.reason}, status_code=400)
 
 
-async def _refused(_: Request, error: Exception) -> Response:
+async def _rpc_error(_: Request, error: Exception) -> Response:
     assert isinstance(error, grpc.aio.AioRpcError)
     reason = read_reason(error)
-    text = _NO_ANSWER if reason in ("", "NO_LEADER") else " ".join((error.details() or "").split())
+    text = _UNAVAILABLE if reason in ("", "NO_LEADER") else " ".join((error.details() or "").split())
     return JSONResponse({"message": text, "reason": reason}, status_code=STATUSES.get(error.code().name, 502))
 
 
@@ -302,7 +304,7 @@ async def _page(request: Request) -> Response:
 
 
 class _Headers:
-    """Adds the headers that keep the pages to themselves."""
+    """Middleware that adds the security headers to every response."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

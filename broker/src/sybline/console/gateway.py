@@ -1,4 +1,4 @@
-"""Calls any member that answers, with the token of a user."""
+"""Calls any available member with a user's token."""
 
 import asyncio
 import secrets
@@ -15,26 +15,26 @@ from sybline.client.errors import classify
 from sybline.v1 import mq_pb2
 
 CALL_S: Final = 10.0
-LOOK_S: Final = 3.0  # a page that shows no news for longer would look broken
+POLL_TIMEOUT_S: Final = 3.0  # Timeout of a page's poll. A page that stayed stale for longer would look broken.
 
 
 class Gateway:
-    """The members as the console reaches them."""
+    """The console's connection to the cluster, with failover between members."""
 
     def __init__(self, access: Access) -> None:
-        """`access`: addresses and certificates; its login is not used."""
+        """Use the addresses and certificates of `access`. Its credentials are ignored."""
         self.addresses = access.addresses
         # Users of the console can log in although members cannot reach Redis, and see why others cannot.
         self._connection = Connection(access.for_administration(), call_s=CALL_S)
-        self._first = 0  # place of the address that is asked first
+        self._first = 0  # Index of the address to try first.
 
     async def call(self, token: str, method: str, request: Any, *, at: str = "", within_s: float = CALL_S) -> Any:
-        """Call a method on the member `at` an address, or on any that answers.
+        """Call a method on the member at the address `at`, or on any available member.
 
         Raises:
-            AioRpcError: it was refused, or no member answered.
+            AioRpcError: The call failed, or no member responded.
         """
-        # With the key, a message is stored once, also if the member that stored it died before it answered.
+        # The key deduplicates a retry, in case a member stored the message and died before it responded.
         more = [(IDEMPOTENCY_KEY, secrets.token_hex())]
         if token:  # A call without one is rejected at once, also without a leader.
             more.append(("authorization", f"Bearer {token}"))
@@ -54,14 +54,14 @@ class Gateway:
         return str(dict(headers)["syb-token"])
 
     async def _ask_any(self, ask: Callable[..., Awaitable[Any]]) -> Any:
-        """Return the answer of the member that answered last, or of the next one that can be reached.
+        """Try the member that responded last, then the others in turn, and return the first response.
 
-        After a call that took all its time the next one begins with another member, because this one may hang.
+        After a timeout, the next call starts with another member, because this one may hang.
         """
         first, members = self._first, len(self.addresses)
         for place in (*range(first, members), *range(first)):
             try:
-                answer = await ask(at=self.addresses[place])
+                response = await ask(at=self.addresses[place])
             except grpc.aio.AioRpcError as error:
                 failed = error
                 if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -71,7 +71,7 @@ class Gateway:
                     raise
             else:
                 self._first = place
-                return answer
+                return response
         raise failed
 
     async def close(self) -> None:
@@ -81,11 +81,11 @@ class Gateway:
 
 @dataclass(frozen=True, slots=True)
 class UserSession:
-    """The members as one user reaches them."""
+    """The gateway, bound to one user's token."""
 
     gateway: Gateway
     token: str
 
-    async def call(self, method: str, request: Any, *, at: str = "", within_s: float = LOOK_S) -> Any:
-        """As `Gateway.call`."""
+    async def call(self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S) -> Any:
+        """Call a method as this user. See `Gateway.call`."""
         return await self.gateway.call(self.token, method, request, at=at, within_s=within_s)

@@ -1,6 +1,6 @@
-"""The last minutes of each queue, from the listings that users ask for: members keep no history.
+"""Recent samples of each queue, taken from the listings that users request. Members keep no history.
 
-A queue that no page shows is not sampled. So a history may be young, and charts show it so.
+A queue is sampled only while a page shows it, so its history may be short.
 """
 
 from collections import deque
@@ -13,10 +13,10 @@ from sybline.console.troubles import REJECTED_WITHIN_S, Trend, Trouble, count_re
 from sybline.v1 import queues_pb2 as pb
 
 EVERY_S: Final = 2.0
-KEPT: Final = 90  # samples
-_FORGOTTEN_S: Final = 600.0  # after which a queue that no page shows is dropped
-_TREND: Final = 30  # samples beside each queue of a list: the last minute
-ShownQueue = dict[str, Any]  # as the pages read it
+KEPT: Final = 90  # Samples per queue.
+_FORGOTTEN_S: Final = 600.0  # A queue that no page has shown for this long is dropped.
+_TREND: Final = 30  # Samples in a list's sparkline: the last minute.
+ShownQueue = dict[str, Any]  # A queue as the pages receive it in JSON.
 
 
 def _ring() -> deque[float]:
@@ -35,7 +35,7 @@ class _Queue:
     rates_out: deque[float] = field(default_factory=_ring)
 
     def add(self, ready: int, rate_in: float, rate_out: float, *, samples: int) -> None:
-        """Add what came since the last sample. That was so many `samples` ago."""
+        """Add the given number of samples, interpolated between the last sample and these values."""
         before = self.ready[-1]
         self.ready.extend(round(before + (ready - before) * n / samples) for n in range(1, samples + 1))
         self.rates_in.extend([rate_in] * samples)
@@ -43,7 +43,7 @@ class _Queue:
 
 
 class History:
-    """Samples by the name of the queue."""
+    """The samples of all queues, by queue name."""
 
     def __init__(self) -> None:
         self._queues: dict[str, _Queue] = {}
@@ -76,16 +76,16 @@ class History:
             del self._queues[name]
 
     def show(self, queue: pb.Queue) -> ShownQueue:
-        """Return what a list shows of a queue that was taken before.
+        """Return the row of a queue that has been sampled.
 
-        `origin`: the queue whose dead letters it takes, "" after that was deleted; None for queues without any.
+        `origin` is the source queue of a dead-letter queue, "" if the source was deleted, and None for other queues.
         `in` and `out` are None until there are two samples. `trouble` is the first of `troubles`, or "".
         """
         known, counts = self._queues[queue.name], queue.counts
         troubles = self.troubles(queue)
         trend = list(known.ready)[-_TREND:]
         if trend.count(trend[0]) == len(trend):
-            trend = trend[:1]  # most of many queues are calm, and pages draw a single sample as a level line
+            trend = trend[:1]  # Most queues are idle, and pages draw a single sample as a flat line.
         return {
             "name": queue.name,
             "origin": None if queue.routing_keys else queue.dead_letters_of,  # only dead-letter queues have no key
@@ -102,7 +102,7 @@ class History:
         }
 
     def troubles(self, queue: pb.Queue) -> list[Trouble]:
-        """Return why a queue that was taken before needs attention."""
+        """Return why a queue that has been sampled needs attention."""
         known = self._queues[queue.name]
         if not known.rates_in:
             return find_troubles(queue)
@@ -120,12 +120,12 @@ class History:
         return list(known.ready), list(known.rates_in), list(known.rates_out)
 
     def sums(self, queues: Iterable[pb.Queue]) -> tuple[list[float], list[float], list[float]]:
-        """Return the same of all these queues together. A queue that is younger than others was empty before."""
-        rings = [self.rings(queue.name) for queue in queues]
+        """Return the series of these queues, summed. A queue counts as empty before its first sample."""
+        series = [self.rings(queue.name) for queue in queues]
         ready, rates_in, rates_out = (
             [
                 round(sum(samples), 1)
-                for samples in zip_longest(*(reversed(each[column]) for each in rings), fillvalue=0.0)
+                for samples in zip_longest(*(reversed(each[column]) for each in series), fillvalue=0.0)
             ][::-1]
             for column in range(3)
         )

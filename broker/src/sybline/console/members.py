@@ -1,4 +1,4 @@
-"""The members as pages show them: which ones serve, and which may be stopped."""
+"""Collects the members' status for the pages: which are ready, and which are safe to stop."""
 
 import asyncio
 from collections.abc import Sequence
@@ -7,25 +7,26 @@ from typing import Any
 import grpc
 
 from sybline.addresses import CLIENT_PORT, split_address
-from sybline.console.gateway import LOOK_S, UserSession
+from sybline.console.gateway import POLL_TIMEOUT_S, UserSession
 from sybline.v1 import admin_pb2 as admin
 
 Shown = dict[str, Any]
 
 
 async def show_members(session: UserSession) -> Shown:
-    """Return the members and whether one leads. Without a leader, the view is that of a member that still answers.
+    """Return the members and whether there is a leader. Without one, use the local view of a reachable member.
 
-    Everything is asked at once, because without a leader each question would take its whole time.
+    All calls run concurrently, because without a leader each of them runs into its timeout.
 
     Raises:
-        AioRpcError: the user may not see members, or none answered.
+        AioRpcError: The user may not list members, or no member responded.
     """
-    by_leader = asyncio.create_task(_look(session, own_view=False))
-    by_leader.add_done_callback(lambda task: task.cancelled() or task.exception())  # else asyncio logs it as unseen
-    own = await _look(session, own_view=True)
+    by_leader = asyncio.create_task(_list_members(session, own_view=False))
+    # Retrieve the exception, or asyncio logs it.
+    by_leader.add_done_callback(lambda task: task.cancelled() or task.exception())
+    own = await _list_members(session, own_view=True)
     states, verdicts, _ = await asyncio.gather(
-        _ask_each(session, own),
+        _fetch_all_statuses(session, own),
         asyncio.gather(*(_may_stop(session, one.member.id) for one in own.members)),
         asyncio.wait({by_leader}),
     )
@@ -39,69 +40,75 @@ async def show_members(session: UserSession) -> Shown:
     return {"members": members, "has_leader": has_leader}
 
 
-async def _look(session: UserSession, *, own_view: bool) -> admin.Membership:
+async def _list_members(session: UserSession, *, own_view: bool) -> admin.Membership:
     request = admin.ListMembersRequest(own_view=own_view)
-    answer: admin.ListMembersResponse = await session.call("ListMembers", request)
-    return answer.membership
+    response: admin.ListMembersResponse = await session.call("ListMembers", request)
+    return response.membership
 
 
-async def _ask_each(session: UserSession, membership: admin.Membership) -> dict[int, admin.MemberStatusResponse]:
+async def _fetch_all_statuses(
+    session: UserSession, membership: admin.Membership
+) -> dict[int, admin.MemberStatusResponse]:
     """Return the status of every member that can be reached, by its id."""
-    states = await _ask_at(session, session.gateway.addresses)
+    states = await _fetch_statuses(session, session.gateway.addresses)
     # One address may stand for all members, as that of a Service does. Then members are called by their own names.
     missing = [one.member.address for one in membership.members if one.member.id not in states and one.member.address]
     own = [f"{split_address(address)[0]}:{CLIENT_PORT}" for address in missing]
-    return {**states, **await _ask_at(session, own)} if len(session.gateway.addresses) == 1 else states
+    return {**states, **await _fetch_statuses(session, own)} if len(session.gateway.addresses) == 1 else states
 
 
-async def _ask_at(session: UserSession, addresses: Sequence[str]) -> dict[int, admin.MemberStatusResponse]:
-    async def ask(address: str) -> admin.MemberStatusResponse | None:
+async def _fetch_statuses(session: UserSession, addresses: Sequence[str]) -> dict[int, admin.MemberStatusResponse]:
+    async def fetch(address: str) -> admin.MemberStatusResponse | None:
         try:
-            answer: admin.MemberStatusResponse = await session.call(
-                "MemberStatus", admin.MemberStatusRequest(), at=address, within_s=LOOK_S / 2
+            response: admin.MemberStatusResponse = await session.call(
+                "MemberStatus", admin.MemberStatusRequest(), at=address, within_s=POLL_TIMEOUT_S / 2
             )
         except grpc.aio.AioRpcError:
             return None
-        return answer
+        return response
 
-    answers = await asyncio.gather(*map(ask, addresses))
-    return {answer.member.id: answer for answer in answers if answer is not None}
+    responses = await asyncio.gather(*map(fetch, addresses))
+    return {response.member.id: response for response in responses if response is not None}
 
 
 async def _may_stop(session: UserSession, member: int) -> admin.MayStopResponse:
     try:
-        answer: admin.MayStopResponse = await session.call("MayStop", admin.MayStopRequest(id=member))
+        response: admin.MayStopResponse = await session.call("MayStop", admin.MayStopRequest(id=member))
     except grpc.aio.AioRpcError:
-        return admin.MayStopResponse(text="no member says whether it may be stopped")
-    return answer
+        return admin.MayStopResponse(text="Unknown whether it is safe to stop")
+    return response
 
 
 def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verdict: admin.MayStopResponse) -> Shown:
-    """Return what pages show of a member. `state`: None if the member did not answer."""
-    told = state or admin.MemberStatusResponse()
-    because = told.session_store_unreachable_because
+    """Return a member's card. `state` is None if the member did not respond."""
+    status = state or admin.MemberStatusResponse()
+    because = status.session_store_unreachable_because
     ready = state.ready if state else view.healthy and view.caught_up
     return {
         "id": str(view.member.id),
         "name": view.member.name or str(view.member.id),
         "leads": view.leads,
         "ready": ready,
-        "does": "leads" if view.leads else "follows" if ready else "is not ready" if state else "is away",
-        "why_not": told.not_ready_because,
+        "state": "Leader" if view.leads else "Follower" if ready else "Not ready" if state else "Unreachable",
+        "why_not": status.not_ready_because,
         "lag": view.lag_entries,
         "may_stop": verdict.allowed,
         "why": verdict.text,
         "disk_free": state.disk_free_bytes if state else None,
         "log": state.log_bytes if state else None,
-        "version": told.version,
+        "version": status.version,
         "certificates": [
             {"usage": each.usage, "left_s": each.ends_in_ms / 1000, "ends_soon": each.ends_soon}
-            for each in told.certificates
+            for each in status.certificates
         ],
         "alarms": [
-            *(["publishes refused: " + told.publishes_refused_because] if told.publishes_refused_because else []),
-            *(f"{resource.replace('_', ' ')} almost used up" for resource in told.short_of),
-            *(["cannot use Redis, so takes no logins: " + because] if because else []),
-            *(["settings refused: " + told.settings_refused_because] if told.settings_refused_because else []),
+            *(
+                ["Publishes are rejected: " + status.publishes_refused_because]
+                if status.publishes_refused_because
+                else []
+            ),
+            *(f"Resource alarm: {resource.replace('_', ' ')}" for resource in status.short_of),
+            *(["Logins fail because Redis is unavailable: " + because] if because else []),
+            *(["Invalid configuration: " + status.settings_refused_because] if status.settings_refused_because else []),
         ],
     }

@@ -1,4 +1,4 @@
-"""The console's process: its listener, until it is stopped."""
+"""Runs the console's HTTP server."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -16,7 +16,7 @@ from sybline.console.gateway import Gateway
 from sybline.util.acceptor import listen
 
 _BACKLOG: Final = 128
-_STOP_S: Final = 2  # for answers under way
+_STOP_S: Final = 2  # Grace period for requests in flight.
 
 
 class _Server(uvicorn.Server):
@@ -35,12 +35,18 @@ async def serve(
     say: Callable[[str], None],
     clock: Clock | None = None,
 ) -> None:
-    """Serve until cancelled. `say` gets the address of the pages once the port is open. `clock`: the system's if none.
+    """Serve the console until cancelled.
 
-    `is_secure` and `name` are as for `Console`.
+    Args:
+        access: The members' addresses and certificates.
+        address: The host and port to listen on.
+        is_secure: See `Console`.
+        name: See `Console`.
+        say: Called with the console's URL once the port is open.
+        clock: Default: the system clock.
 
     Raises:
-        OSError: the port cannot be used.
+        OSError: The port cannot be bound.
     """
     host, port = host_and_port(address)
     listener = listen(host, port, purpose="the console", backlog=_BACKLOG)

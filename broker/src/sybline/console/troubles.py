@@ -100,7 +100,7 @@ def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
     if not ready:
         return
     if not queue.routing_keys:  # Only a dead-letter queue has none.
-        yield Trouble(TroubleKind.DEAD_LETTERS, f"{_messages(ready)} to inspect, and then to move back or delete.")
+        yield Trouble(TroubleKind.DEAD_LETTERS, f"{_messages(ready)} to inspect, and then to redrive or delete.")
     elif not queue.counts.consumers:
         yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {_messages(ready)}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:

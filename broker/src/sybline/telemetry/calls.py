@@ -1,7 +1,7 @@
-"""Metrics about gRPC calls and HTTP requests, under the names that dashboards of the earlier Sybline use (wire §11).
+"""Metrics about gRPC calls and HTTP requests, named as in the original Sybline for its dashboards (wire §11).
 
-Counting one call costs about a microsecond, because it only changes numbers, on the loop and without locks. Names and
-labels are written when a page is read. Refused calls count like all others.
+Counting a call costs about a microsecond, because it only increments numbers on the event loop, without locks. Names
+and labels are formatted at scrape time. Rejected calls are counted like all others.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,15 +18,17 @@ _HTTP_METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH
 _OTHER: Final = "other"  # stands for unknown methods, so that clients cannot create series
 _SERVICE: Final = "sybline"
 
-_STARTED: Final = Family("grpc_server_started_total", "counter", "Calls begun.")
-_HANDLED: Final = Family("grpc_server_handled_total", "counter", "Calls ended, by code.")
-_RECEIVED: Final = Family("grpc_server_msg_received_total", "counter", "Requests read.")
-_SENT: Final = Family("grpc_server_msg_sent_total", "counter", "Responses sent.")
-_HANDLING: Final = Family("grpc_server_handling_seconds", "histogram", "Time from begin to end.")
-_PANICS: Final = Family("grpc_req_panics_recovered_total", "counter", "Calls that ended with INTERNAL by a bug.")
-_REQUESTS: Final = Family("http_requests_total", "counter", "HTTP requests answered.")
-_REQUEST_TIME: Final = Family("http_request_duration_seconds", "histogram", "Time to the end of the answer.")
-_IN_PROGRESS: Final = Family("http_requests_in_progress_total", "gauge", "HTTP requests being answered.")
+_STARTED: Final = Family("grpc_server_started_total", "counter", "gRPC calls started.")
+_HANDLED: Final = Family("grpc_server_handled_total", "counter", "gRPC calls completed, by status code.")
+_RECEIVED: Final = Family("grpc_server_msg_received_total", "counter", "Requests received by unary gRPC methods.")
+_SENT: Final = Family("grpc_server_msg_sent_total", "counter", "Responses sent by unary gRPC methods.")
+_HANDLING: Final = Family("grpc_server_handling_seconds", "histogram", "Duration of gRPC calls.")
+_PANICS: Final = Family(
+    "grpc_req_panics_recovered_total", "counter", "gRPC calls that failed with INTERNAL because of a bug."
+)
+_REQUESTS: Final = Family("http_requests_total", "counter", "HTTP requests completed.")
+_REQUEST_TIME: Final = Family("http_request_duration_seconds", "histogram", "Duration of HTTP requests.")
+_IN_PROGRESS: Final = Family("http_requests_in_progress_total", "gauge", "HTTP requests in progress.")
 
 
 class _Method:
@@ -65,11 +67,11 @@ class GrpcCalls:
         found.durations.observe(seconds)
 
     def panicked(self) -> None:
-        """Count a call that met a bug. `handled` counts the same call as one that ended with INTERNAL."""
+        """Count a call that hit a bug. `handled` also counts it, with the code INTERNAL."""
         self._panics += 1
 
     def write(self) -> str:
-        """Return the page's part."""
+        """Return these metrics in the text format."""
         methods = self._methods.values()
         started = [(each.labels, each.started) for each in methods]
         unary = [each for each in methods if 'grpc_type="unary"' in each.labels]
@@ -91,7 +93,7 @@ class GrpcCalls:
 
 
 def _old_name(code: str) -> str:
-    """Return a status code as the earlier server spelled it: InvalidArgument."""
+    """Return a status code as the original Sybline spells it, such as InvalidArgument."""
     match code:
         case "OK":
             return code
@@ -122,7 +124,7 @@ class HttpRequests:
         self._ended[key].observe(seconds)
 
     def write(self) -> str:
-        """Return the page's part."""
+        """Return these metrics in the text format."""
         rows = [
             (label_text(service=_SERVICE, status_code=status, method=method, path=path), durations)
             for (status, method, path), durations in self._ended.items()

@@ -1,7 +1,7 @@
-"""The Prometheus text format, written fast.
+"""A fast writer for the Prometheus text format.
 
-A page with 1,000 queues has 15,000 samples. prometheus_client needs 160 ms for them, on the loop, which is longer than
-a heartbeat; this needs a tenth. Values are read and written in one go, so that a page shows one moment.
+A scrape with 1,000 queues has 15,000 samples. prometheus_client blocks the event loop for 160 ms on them, which is
+longer than a heartbeat; this writer needs a tenth of that. It never yields, so a scrape is a consistent snapshot.
 """
 
 from bisect import bisect_left
@@ -15,7 +15,7 @@ _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """All samples of one name."""
+    """A metric family: the name, type and help text that its samples share."""
 
     name: str
     kind: str  # "counter", "gauge" or "histogram"
@@ -44,7 +44,7 @@ class Durations:
     __slots__ = ("_bounds", "_counts", "_total_s")
 
     def __init__(self, bounds_s: Sequence[float]) -> None:
-        """`bounds_s`: upper ends of the buckets, rising; one more takes the rest."""
+        """`bounds_s` are the buckets' upper bounds, ascending. The +Inf bucket is added."""
         self._bounds = bounds_s
         self._counts = [0] * (len(bounds_s) + 1)
         self._total_s = 0.0
@@ -54,7 +54,7 @@ class Durations:
         return sum(self._counts)
 
     def observe(self, seconds: float) -> None:
-        """Count one."""
+        """Record one duration."""
         self._counts[bisect_left(self._bounds, seconds)] += 1
         self._total_s += seconds
 

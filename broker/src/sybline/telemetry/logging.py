@@ -1,7 +1,7 @@
-"""The log lines of Sybline and of its libraries: one JSON object a line, times in UTC.
+"""Configures logging for Sybline and its libraries: one JSON object per line, with times in UTC.
 
-Owns the format, and keeps secrets and message bodies out of it: the values of fields with such names are replaced. This
-is only a safety net, because code must not log such values at all.
+Fields that are named like secrets or message bodies are redacted. This is only a safety net: code must not log such
+values at all.
 """
 
 import logging
@@ -20,17 +20,17 @@ _SECRET_WORDS: Final = frozenset(
         *("body", "bodies", "payload", "data"),
     }
 )
-_HARMLESS_ENDINGS: Final = ("_file", "_path", "_dir")  # such a field names a file, and has none of its content
-_FIRST: Final = ("timestamp", "level", "event", "member")  # a reader looks for these in each line
+_HARMLESS_ENDINGS: Final = ("_file", "_path", "_dir")  # Such a field holds a path, not the file's content.
+_FIRST: Final = ("timestamp", "level", "event", "member")  # These fields start every line.
 _QUIET_LIBRARIES: Final = ("asyncio", "grpc", "uvicorn")  # only their warnings are logged
 
-_UNREADABLE_HEADER: Final = "Invalid encoding on"  # gRPC's line begins so
+_UNREADABLE_HEADER: Final = "Invalid encoding on"  # The start of gRPC's log message.
 
 
 def configure_logging(*, level: str, member: int | None, stream: TextIO) -> None:
-    """Write everything from `level` on to `stream`. `member` is in every line; None: this process is not a member.
+    """Log everything from `level` up to `stream`. Every line includes `member`, unless it is None.
 
-    This replaces the earlier configuration. Warnings of Python and of libraries are logged, too.
+    This replaces any earlier configuration. Warnings of Python and of libraries are logged too.
     """
     shared = _processors(member)
     structlog.configure(
@@ -68,7 +68,7 @@ def set_level(level: str) -> None:
 def _shows_no_header(record: logging.LogRecord) -> bool:
     """Return False for gRPC's line about a header that is not UTF-8, because it shows the value, such as a token.
 
-    Any client can cause that line, and its traceback, without a login. The call is refused like any with a wrong value.
+    Any client can cause that line, and its traceback, without a login. The call is rejected like any with a wrong value.
     """
     return not (record.name.startswith("grpc") and str(record.msg).startswith(_UNREADABLE_HEADER))
 

@@ -1,4 +1,4 @@
-"""Messages that left their queues without an ack, as lines in the log: LOSS_LINES_MAX at most every LOSS_LOG_S."""
+"""Logs messages that left their queues without an ack, in at most LOSS_LINES_MAX lines every LOSS_LOG_S."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -16,7 +16,7 @@ log = structlog.get_logger(__name__)
 
 
 async def log_losses(take: Callable[[], Mapping[Loss, int]]) -> None:
-    """Write what has been lost since the last time, for ever. `take` returns it and begins again.
+    """Log new losses periodically, forever. `take` returns the losses since its last call.
 
     The first result is dropped: a member that starts applies a part of the log again, and had written these lines
     before.

@@ -1,4 +1,4 @@
-"""Metrics about one member: replication, disk, sessions. They are read from the member for each page."""
+"""Metrics about one member: replication, disk and sessions. They are read from the member at each scrape."""
 
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol
@@ -42,18 +42,18 @@ class MetricsSource(Protocol):
 
     @property
     def storage(self) -> StorageUse:
-        """The files of the log and the checkpoint, and the progress of an image that arrives."""
+        """The sizes of the log and the checkpoint, and the progress of an incoming snapshot."""
 
     @property
     def log_bytes(self) -> int:
-        """Stored bytes of the log."""
+        """Size of the log on disk."""
 
     @property
     def log_live_bytes(self) -> int:
         """The part of `log_bytes` that is bodies of messages in queues."""
 
     def now_ms(self) -> int:
-        """Log time, by which messages get old while nothing is applied."""
+        """Return the log time, which also advances while nothing is applied."""
 
     def status(self) -> ReplicationStatus:
         """The member's own view of Raft."""
@@ -62,162 +62,186 @@ class MetricsSource(Protocol):
         """The member's own view of the cluster's members."""
 
     def shortage(self) -> Shortage | None:
-        """The reason why publishes are refused; None: they are not."""
+        """Return the resource alarm that blocks publishes, or None."""
 
 
 _OF_STATUS: Final[tuple[tuple[Family, Callable[[ReplicationStatus], int]], ...]] = (
-    (Family("sybline_raft_term", "gauge", "Raft term."), lambda s: s.term),
+    (Family("sybline_raft_term", "gauge", "Current Raft term."), lambda s: s.term),
     (
-        Family("sybline_raft_is_leader", "gauge", "1: this member leads and hears a quorum."),
+        Family("sybline_raft_is_leader", "gauge", "1 if this member is the leader and in contact with a quorum."),
         lambda s: int(s.role == "leader" and s.quorum_confirmed),
     ),
-    (Family("sybline_raft_commit_index", "gauge", "Last entry known to be on a majority."), lambda s: s.commit_index),
-    (Family("sybline_raft_applied_index", "gauge", "Last entry applied here."), lambda s: s.applied_index),
+    (Family("sybline_raft_commit_index", "gauge", "Index of the last committed log entry."), lambda s: s.commit_index),
+    (Family("sybline_raft_applied_index", "gauge", "Index of the last applied log entry."), lambda s: s.applied_index),
     (
-        Family("sybline_raft_proposals_pending", "gauge", "Own proposals without an answer yet."),
+        Family("sybline_raft_proposals_pending", "gauge", "Proposals of this member that await a result."),
         lambda s: s.pending_proposals,
     ),
-    (Family("sybline_raft_is_voter", "gauge", "1: this member votes, as far as it knows."), lambda s: int(s.is_voter)),
+    (
+        Family("sybline_raft_is_voter", "gauge", "1 if this member is a voter in its own view."),
+        lambda s: int(s.is_voter),
+    ),
     (
         Family(
             "sybline_raft_configuration_version",
             "gauge",
-            "Version of the membership known here; rises with each change.",
+            "Version of the membership that this member knows. It increases with each change.",
         ),
         lambda s: s.configuration_version,
     ),
 )
 _OF_COUNTERS: Final[tuple[tuple[Family, Callable[[Counters], int]], ...]] = (
     (
-        Family("sybline_raft_leader_changes_total", "counter", "Changes of leader seen here."),
+        Family("sybline_raft_leader_changes_total", "counter", "Leader changes seen by this member."),
         lambda c: c.leader_changes,
     ),
-    (Family("sybline_raft_entries_applied_total", "counter", "Entries applied here."), lambda c: c.entries_applied),
     (
-        Family("sybline_raft_ticks_proposed_total", "counter", "Ticks proposed: entries that carry out what is due."),
+        Family("sybline_raft_entries_applied_total", "counter", "Log entries applied by this member."),
+        lambda c: c.entries_applied,
+    ),
+    (
+        Family(
+            "sybline_raft_ticks_proposed_total",
+            "counter",
+            "Ticks proposed: log entries that expire leases and end delays.",
+        ),
         lambda c: c.ticks_proposed,
     ),
     (
-        Family("sybline_raft_proposals_refused_total", "counter", "Proposals never appended here."),
+        Family(
+            "sybline_raft_proposals_refused_total",
+            "counter",
+            "Proposals rejected before they were appended to the log.",
+        ),
         lambda c: c.proposals_refused,
     ),
     (
-        Family("sybline_raft_checkpoints_installed_total", "counter", "Checkpoints received from a leader."),
+        Family("sybline_raft_checkpoints_installed_total", "counter", "Snapshots installed from a leader."),
         lambda c: c.images_installed,
     ),
     (
-        Family("sybline_apply_errors_total", "counter", "Commands that met a bug while deciding."),
+        Family("sybline_apply_errors_total", "counter", "Commands that hit a bug in the state machine."),
         lambda c: c.apply_errors,
     ),
-    (Family("sybline_forwarded_total", "counter", "Own proposals sent on to the leader."), lambda c: c.forwarded_out),
+    (Family("sybline_forwarded_total", "counter", "Proposals forwarded to the leader."), lambda c: c.forwarded_out),
     (
-        Family("sybline_forwarded_received_total", "counter", "Proposals of other members taken."),
+        Family("sybline_forwarded_received_total", "counter", "Proposals received from other members."),
         lambda c: c.forwarded_in,
     ),
     (
-        Family("sybline_peer_connections_lost_total", "counter", "Connections to members that broke."),
+        Family("sybline_peer_connections_lost_total", "counter", "Peer connections lost."),
         lambda c: c.peer_connections_lost,
     ),
     (
         Family(
             "sybline_peer_handshakes_refused_total",
             "counter",
-            "Connections between members without a proof of identity, in either direction.",
+            "Peer connections that failed authentication, inbound or outbound.",
         ),
         lambda c: c.handshakes_refused,
     ),
     (
-        Family("sybline_peer_frames_refused_total", "counter", "Connections closed for a frame that does not parse."),
+        Family("sybline_peer_frames_refused_total", "counter", "Peer connections closed because of a malformed frame."),
         lambda c: c.peer_frames_refused,
     ),
     (
-        Family("sybline_peer_stalled_total", "counter", "Connections closed because the other member did not read."),
+        Family("sybline_peer_stalled_total", "counter", "Peer connections closed because the peer stopped reading."),
         lambda c: c.peer_stalled,
     ),
     (
-        Family(
-            "sybline_peer_accept_errors_total", "counter", "Connections of members that failed while being accepted."
-        ),
+        Family("sybline_peer_accept_errors_total", "counter", "Errors while accepting peer connections."),
         lambda c: c.peer_accept_errors,
     ),
 )
 _OF_MEMBER: Final[tuple[tuple[Family, Callable[[MetricsSource], int]], ...]] = (
-    (Family("sybline_log_bytes", "gauge", "Stored bytes of the log."), lambda member: member.log_bytes),
+    (Family("sybline_log_bytes", "gauge", "Size of the log on disk."), lambda member: member.log_bytes),
     (
-        Family("sybline_log_live_bytes", "gauge", "Bytes of sybline_log_bytes that are bodies of messages in queues."),
+        Family("sybline_log_live_bytes", "gauge", "The part of sybline_log_bytes that is bodies of queued messages."),
         lambda member: member.log_live_bytes,
     ),
     (
         Family(
             "sybline_publishes_blocked",
             "gauge",
-            "1: publishes are refused because members are short of disk or memory.",
+            "1 if publishes are rejected because of a disk or memory alarm.",
         ),
         lambda member: int(member.shortage() is not None),
     ),
 )
 _OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
     (
-        Family("sybline_log_segments", "gauge", "Segments of the log, without the cold files."),
+        Family("sybline_log_segments", "gauge", "Log segments, excluding cold files."),
         lambda use: use.log_segments,
     ),
     (
-        Family("sybline_log_cold_files", "gauge", "Files of older entries that queues still need."),
+        Family("sybline_log_cold_files", "gauge", "Cold files: older log entries that queues still need."),
         lambda use: use.cold_files,
     ),
     (
-        Family("sybline_log_cold_bytes", "gauge", "Bytes of them, part of sybline_log_bytes."),
+        Family("sybline_log_cold_bytes", "gauge", "Size of the cold files, which is part of sybline_log_bytes."),
         lambda use: use.cold_bytes,
     ),
     (
-        Family("sybline_log_rewrites_total", "counter", "Cold files written again without settled messages."),
+        Family("sybline_log_rewrites_total", "counter", "Cold files compacted to drop acked messages."),
         lambda use: use.cold_rewrites,
     ),
     (Family("sybline_checkpoint_bytes", "gauge", "Size of the newest checkpoint."), lambda use: use.checkpoint_bytes),
     (
-        Family("sybline_install_received_bytes", "gauge", "Bytes received of the image that arrives."),
+        Family("sybline_install_received_bytes", "gauge", "Bytes received of the incoming snapshot."),
         lambda use: use.image_received_bytes,
     ),
     (
-        Family("sybline_install_bytes", "gauge", "Size of the image that arrives; 0: none."),
+        Family("sybline_install_bytes", "gauge", "Size of the incoming snapshot, or 0 without one."),
         lambda use: use.image_bytes,
     ),
 )
 _OF_PEERS: Final[tuple[tuple[Family, Callable[[PeerStatus], int]], ...]] = (
     (
-        Family("sybline_raft_peer_lag_entries", "gauge", "Entries another member lacks; leader only."),
+        Family(
+            "sybline_raft_peer_lag_entries", "gauge", "Replication lag of a peer, in log entries. Only on the leader."
+        ),
         lambda peer: peer.lag_entries,
     ),
     (
-        Family("sybline_raft_peer_install_sent_bytes", "gauge", "Bytes sent of an image; leader only."),
+        Family(
+            "sybline_raft_peer_install_sent_bytes", "gauge", "Bytes of a snapshot sent to a peer. Only on the leader."
+        ),
         lambda peer: peer.image_sent_bytes,
     ),
     (
-        Family("sybline_raft_peer_install_bytes", "gauge", "Size of that image; 0: none is sent."),
+        Family(
+            "sybline_raft_peer_install_bytes", "gauge", "Size of the snapshot being sent to a peer, or 0 without one."
+        ),
         lambda peer: peer.image_bytes,
     ),
 )
 _OF_RESOURCES: Final[tuple[tuple[Family, Callable[[ResourceUse], int]], ...]] = (
-    (Family("sybline_disk_free_bytes", "gauge", "Free space where the log is."), lambda use: use.disk_free_bytes),
+    (Family("sybline_disk_free_bytes", "gauge", "Free space on the log's disk."), lambda use: use.disk_free_bytes),
     (
-        Family("sybline_disk_low_mark_bytes", "gauge", "With less free, the disk is almost full."),
+        Family("sybline_disk_low_mark_bytes", "gauge", "Free space below which the disk alarm is raised."),
         lambda use: use.disk_low_mark_bytes,
     ),
     (
-        Family("sybline_memory_high_mark_bytes", "gauge", "With more resident, memory is almost full; 0: no mark."),
+        Family(
+            "sybline_memory_high_mark_bytes",
+            "gauge",
+            "Resident memory above which the memory alarm is raised, or 0 if disabled.",
+        ),
         lambda use: use.memory_high_mark_bytes,
     ),
 )
-_SHORT: Final = Family("sybline_resource_short", "gauge", "1: this member is short of it: disk, memory, open_files.")
+_SHORT: Final = Family(
+    "sybline_resource_short", "gauge", "1 if this member has an alarm for the resource: disk, memory or open_files."
+)
 _RESOURCES: Final = (*(resource.value for resource in Resource), OPEN_FILES)
-_MEMBERS: Final = Family("sybline_members", "gauge", "Members of the cluster known here, by role.")
-_SESSIONS: Final = Family("sybline_sessions", "gauge", "Live sessions of the cluster.")
-_CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that fetched lately, counted once for each queue.")
-_DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages that left with their queues.")
+_MEMBERS: Final = Family("sybline_members", "gauge", "Cluster members that this member knows, by role.")
+_SESSIONS: Final = Family("sybline_sessions", "gauge", "Active sessions in the cluster.")
+_CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that consumed recently, counted once per queue.")
+_DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
 def write_member(member: MetricsSource) -> str:
-    """Return the page's part on replication and disk."""
+    """Return the replication and disk metrics in the text format."""
     status = member.status()
     peers = [(label_text(peer=peer.member), peer) for peer in status.peers]
     parts = [write_family(family, [("", read(status))]) for family, read in _OF_STATUS]
@@ -243,7 +267,7 @@ def _count_members(membership: Membership) -> Iterator[tuple[str, int]]:
 
 
 def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:
-    """Return the page's part on sessions and on messages that left with their queues."""
+    """Return the metrics on sessions and on messages deleted with their queues, in the text format."""
     values = (
         (_SESSIONS, machine.session_count()),
         (_CONSUMERS, sum(queue.consumers for queue in queues)),

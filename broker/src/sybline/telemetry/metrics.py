@@ -1,7 +1,7 @@
-"""All metrics of one member (wire contract §11). Some are counted here; others are read from the member for each page.
+"""All metrics of one member (wire contract §11). Some are counted here; others are read at each scrape.
 
-Both happen on the loop, without locks. `calls`, `member_metrics`, `queue_metrics` and others write the parts of the
-page. The metrics of the process and of Python come from prometheus_client.
+Both happen on the event loop, without locks. `calls`, `member_metrics`, `queue_metrics` and others write the parts of
+the response. The process and Python metrics come from prometheus_client.
 """
 
 import platform
@@ -33,18 +33,18 @@ _PROPOSAL_BOUNDS_S: Final = (
 )
 _CHECKPOINT_BOUNDS_S: Final = (0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 
-_FSYNC: Final = Family("sybline_log_fsync_seconds", "histogram", "One write and sync of the log.")
-_PROPOSAL: Final = Family("sybline_raft_proposal_seconds", "histogram", "One command, from proposal to reply.")
-_CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Writing one checkpoint.")
+_FSYNC: Final = Family("sybline_log_fsync_seconds", "histogram", "Duration of one write and fsync of the log.")
+_PROPOSAL: Final = Family("sybline_raft_proposal_seconds", "histogram", "Latency of a command, from proposal to reply.")
+_CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Time to write a checkpoint.")
 _LOGIN_FAILURES: Final = Family("sybline_login_failures_total", "counter", "Logins with a wrong password or user.")
 _SESSION_STORE: Final = Family(
     "sybline_session_store_up", "gauge", "1 if Redis passes the health check, 0 if logins fail. Only with Redis."
 )
-_BUILD: Final = Family("sybline_build_info", "gauge", "Which version runs; always 1.")
+_BUILD: Final = Family("sybline_build_info", "gauge", "Always 1. The labels hold the versions of Sybline and Python.")
 
 
 class Metrics:
-    """Counts for one member and writes its page. Replication's `Observer`."""
+    """Collects and renders one member's metrics. It implements replication's `Observer`."""
 
     def __init__(self, *, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
@@ -72,7 +72,7 @@ class Metrics:
         self._calls.handled(path, code_name, seconds)
 
     def grpc_panicked(self) -> None:
-        """Count a call that met a bug. `grpc_handled` counts it, too."""
+        """Count a call that hit a bug. `grpc_handled` also counts it."""
         self._calls.panicked()
 
     def login_failed(self) -> None:
@@ -85,41 +85,41 @@ class Metrics:
         return self._clock.monotonic_s()
 
     def http_ended(self, method: str, path: str, status: int, *, started_s: float) -> None:
-        """Count the end of an HTTP answer. `path` is the pattern of its route."""
+        """Count a completed HTTP request. `path` is the pattern of its route."""
         self._http.ended(method, path, status, self._clock.monotonic_s() - started_s)
 
     # --- Observer ---
     def fsync_seconds(self, seconds: float) -> None:
-        """Count one write and sync of the log, which took so many seconds."""
+        """Record the duration of one write and fsync of the log."""
         self._fsyncs.observe(seconds)
 
     def proposal_seconds(self, seconds: float) -> None:
-        """Count one command, which took so many seconds from `propose` to its reply."""
+        """Record the time from `propose` to the reply for one command."""
         self._proposals.observe(seconds)
 
     def checkpoint_seconds(self, seconds: float) -> None:
-        """Count one checkpoint, which took so many seconds to write."""
+        """Record the time to write one checkpoint."""
         self._checkpoints.observe(seconds)
 
-    # --- the page ---
+    # --- scrapes ---
     def watch(self, member: MetricsSource) -> None:
-        """Read this member for every page from now on."""
+        """Include this member's state in every scrape."""
         self._member = member
 
     def watch_tls(self, sources: Sequence[TlsSource]) -> None:
-        """Show these certificates on every page from now on."""
+        """Include these certificates in every scrape."""
         self._tls = sources
 
     def watch_settings(self, source: SettingsSource) -> None:
-        """Show changes of the configuration file on every page from now on."""
+        """Include configuration reloads in every scrape."""
         self._settings = source
 
     def watch_session_store(self, is_up: Callable[[], bool]) -> None:
-        """Show the health of the session store on every page from now on."""
+        """Include the health of the session store in every scrape."""
         self._session_store_is_up = is_up
 
     def render(self) -> bytes:
-        """Return the page, as of now."""
+        """Return all metrics in the Prometheus text format."""
         parts = [
             write_family(_BUILD, [(self._build, 1)]),
             self._calls.write(),
@@ -141,7 +141,7 @@ class Metrics:
 
     def _write_member(self, member: MetricsSource) -> list[str]:
         if not member.status().has_caught_up:
-            # The state is older than the last page of the previous process. Its counters would fall and rise again.
+            # The state is older than the last scrape of the previous process. Its counters would fall and rise again.
             return [write_member(member)]
         machine = member.machine
         queues = list(machine.queue_stats())

@@ -1,4 +1,4 @@
-"""Metrics about queues, read from the state for each page.
+"""Metrics about queues, read from the state at each scrape.
 
 The number of series is limited: the QUEUE_METRIC_SERIES_MAX oldest queues have their own, and `_other` is the sum of
 all others. A counter may fall only to 0, when its queue is created again or the process starts. Prometheus takes every
@@ -24,39 +24,49 @@ _MESSAGES: Final = Family("sybline_queue_messages", "gauge", "Messages in the qu
 _AGE: Final = Family(
     "sybline_queue_oldest_message_age_seconds",
     "gauge",
-    "Age of the oldest message in the queue, in any state, to the second; 0: empty.",
+    "Age of the oldest message in the queue, in any state, to the second. 0 if the queue is empty.",
 )
 _UNACKED_AGE: Final = Family(
     "sybline_queue_oldest_unacked_age_seconds",
     "gauge",
-    "Time since the delivery of the message that has been leased longest; renewals do not reset it. 0: none is leased.",
+    "Time since the oldest unacked message was delivered, or 0 without one. Lease renewals do not reset it.",
 )
 _FILL: Final = Family(
     "sybline_queue_fill_ratio",
     "gauge",
-    "Messages or bytes in the queue divided by its limit; 1: full. For `_other`, the highest of these queues.",
+    "Messages or bytes in the queue divided by its limit; 1 means full. For `_other`, the highest of these queues.",
 )
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
 _NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
-    (Family("sybline_queue_bytes", "gauge", "Bytes of all bodies in the queue."), lambda q: q.bytes),
-    (Family("sybline_queue_consumers", "gauge", "Sessions that fetched here lately."), lambda q: q.consumers),
-    (Family("sybline_messages_published_total", "counter", "Messages published."), lambda q: q.counters.published),
-    (Family("sybline_messages_delivered_total", "counter", "Leases granted."), lambda q: q.counters.delivered),
+    (Family("sybline_queue_bytes", "gauge", "Total size of the message bodies in the queue."), lambda q: q.bytes),
     (
-        Family("sybline_messages_redelivered_total", "counter", "Leases granted for a message that was leased before."),
+        Family("sybline_queue_consumers", "gauge", "Sessions that consumed from the queue recently."),
+        lambda q: q.consumers,
+    ),
+    (Family("sybline_messages_published_total", "counter", "Messages published."), lambda q: q.counters.published),
+    (
+        Family("sybline_messages_delivered_total", "counter", "Deliveries, including redeliveries."),
+        lambda q: q.counters.delivered,
+    ),
+    (
+        Family("sybline_messages_redelivered_total", "counter", "Deliveries of messages that were delivered before."),
         lambda q: q.counters.redelivered,
     ),
-    (Family("sybline_messages_settled_total", "counter", "Messages acknowledged."), lambda q: q.counters.settled),
+    (Family("sybline_messages_settled_total", "counter", "Messages acked."), lambda q: q.counters.settled),
     (
-        Family("sybline_messages_returned_total", "counter", "Leases ended without a settle."),
+        Family(
+            "sybline_messages_returned_total",
+            "counter",
+            "Deliveries that ended without an ack, such as by a nack or an expired lease.",
+        ),
         lambda q: q.counters.returned,
     ),
     (
         Family(
             "sybline_messages_over_limit_total",
             "counter",
-            "Returned messages that stayed at their delivery limit, because there is no dead-letter queue.",
+            "Messages requeued although they reached max attempts, because there is no dead-letter queue.",
         ),
         lambda q: q.counters.over_limit,
     ),
@@ -71,24 +81,24 @@ _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
         lambda counters: counters.dead_lettered,
     ),
     (
-        Family("sybline_messages_removed_total", "counter", "Messages that left without a settle."),
+        Family("sybline_messages_removed_total", "counter", "Messages removed without an ack, by reason."),
         lambda counters: counters.removed,
     ),
     (
-        Family("sybline_publish_refused_total", "counter", "Messages of refused publishes."),
+        Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected, by reason."),
         lambda counters: _NO_REJECTIONS | counters.refused,
     ),
 )
 
 
 class QueueTable:
-    """The page's part on queues. It remembers what `_other` has counted."""
+    """Renders the queue metrics, and keeps the counters of `_other` between scrapes."""
 
     def __init__(self) -> None:
         self._others = _OtherCounters()
 
     def write(self, queues: Iterable[QueueStats], *, now_ms: int) -> str:
-        """Return the part as of now. `queues` come in the order of their creation; `now_ms` is log time."""
+        """Return the queue metrics in the text format. `queues` are in order of creation; `now_ms` is log time."""
         shown, others = _capped(queues)
         counters = self._others.count(others)
         fills = [sample for queue in shown for sample in _fill_samples(queue.name, [queue])]
@@ -175,14 +185,14 @@ def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
 
 
 class _OtherCounters:
-    """The counts of all queues without series of their own, from the first page of this process on.
+    """The counts of all queues without series of their own, from the first scrape of this process on.
 
     The sum of the queues' own counters would fall when one of them is deleted, or gets its own series because an older
     queue was deleted.
     """
 
     def __init__(self) -> None:
-        self._seen: dict[int, QueueCounters] | None = None  # by the queue's number; None: there was no page yet
+        self._seen: dict[int, QueueCounters] | None = None  # by the queue's number; None before the first scrape
         self._correction = QueueCounters()  # difference to the sum of the queues' own counters
 
     def count(self, others: list[QueueStats]) -> QueueCounters:

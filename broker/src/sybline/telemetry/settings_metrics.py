@@ -7,34 +7,32 @@ from sybline.telemetry.exposition import Family, write_family
 
 
 class SettingsSource(Protocol):
-    """The settings in force."""
+    """The effective settings."""
 
     @property
     def reloads(self) -> int:
-        """How often a changed file came into force."""
+        """How often a changed file was applied."""
 
     @property
     def refusals(self) -> int:
-        """How often a changed file could not be used."""
+        """How often a changed file was rejected."""
 
     @property
     def pending(self) -> Sequence[str]:
         """Keys whose new value needs a restart."""
 
 
-_RELOADS: Final = Family(
-    "sybline_settings_reloads_total", "counter", "Times that a changed configuration file came into force."
-)
+_RELOADS: Final = Family("sybline_settings_reloads_total", "counter", "Successful reloads of the configuration file.")
 _REFUSED: Final = Family(
     "sybline_settings_reloads_refused_total",
     "counter",
-    "Times that a changed configuration file could not be used, and the old settings stayed.",
+    "Failed reloads of the configuration file. The previous settings stay in effect.",
 )
-_PENDING: Final = Family("sybline_settings_pending", "gauge", "Keys of the configuration file that wait for a restart.")
+_PENDING: Final = Family("sybline_settings_pending", "gauge", "Changed settings that need a restart to take effect.")
 
 
 def write_settings(source: SettingsSource) -> str:
-    """Return the page's part on settings."""
+    """Return the reload metrics in the text format."""
     return "".join(
         (
             write_family(_RELOADS, [("", source.reloads)]),

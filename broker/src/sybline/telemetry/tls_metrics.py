@@ -1,4 +1,4 @@
-"""Metrics about the certificates in use: their serial numbers, their ends, and whether new files could be used."""
+"""Metrics about the certificates in use: their serial numbers, expiry and reloads."""
 
 from collections.abc import Sequence
 from typing import Final, Protocol
@@ -12,11 +12,11 @@ class Certificate(Protocol):
 
     @property
     def serial(self) -> str:
-        """Hexadecimal."""
+        """The serial number, in hexadecimal."""
 
     @property
     def not_after_s(self) -> float:
-        """Its end, in seconds since 1970."""
+        """The expiry, as a Unix timestamp."""
 
 
 class TlsMaterial(Protocol):
@@ -44,33 +44,33 @@ class TlsSource(Protocol):
 
     @property
     def replaced(self) -> int:
-        """How often new files came into use."""
+        """How often changed files were loaded."""
 
     @property
     def refused(self) -> int:
-        """How often new files could not be used."""
+        """How often changed files were rejected."""
 
 
 _CERTIFICATE: Final = Family(
     "sybline_tls_certificate_expiry_timestamp_seconds",
     "gauge",
-    "End of the certificate that new connections are shown.",
+    "Expiry of the certificate that is presented to new connections.",
 )
 _TRUSTED: Final = Family(
     "sybline_tls_trusted_ca_expiry_timestamp_seconds",
     "gauge",
-    "End of each CA that certificates of the other side may come from.",
+    "Expiry of each trusted CA certificate.",
 )
-_REPLACED: Final = Family("sybline_tls_reloads_total", "counter", "Times that changed files came into use.")
+_REPLACED: Final = Family("sybline_tls_reloads_total", "counter", "Successful reloads of the TLS files.")
 _REFUSED: Final = Family(
     "sybline_tls_reloads_refused_total",
     "counter",
-    "Times that changed files could not be used, and the old ones stayed.",
+    "Failed reloads of the TLS files. The previous certificates stay in use.",
 )
 
 
 def write_tls(sources: Sequence[TlsSource]) -> str:
-    """Return the page's part on certificates."""
+    """Return the certificate metrics in the text format."""
     shown = [(each.name, each.material.certificate) for each in sources]
     trusted = [(each.name, ca) for each in sources for ca in each.material.trusted[: limits.TLS_CA_SERIES_MAX]]
     return "".join(

@@ -1,4 +1,4 @@
-"""Log lines that say why a member does not serve. Without them a member that waits for something would be silent."""
+"""Logs why a member is not ready. Otherwise a member that waits for something would be silent."""
 
 from typing import Final
 
@@ -8,12 +8,12 @@ from sybline.clock import Clock
 
 log = structlog.get_logger(__name__)
 
-LASTS_S: Final = 5.0  # a reason is logged after so long: a start and an election take less
-AGAIN_S: Final = 60.0  # the same reason is logged again after so long
+LASTS_S: Final = 5.0  # A reason is logged once it has lasted this long. A start or an election takes less.
+AGAIN_S: Final = 60.0  # Interval at which the same reason is logged again.
 
 
 class UnreadinessLog:
-    """Tell it the reason regularly. It logs one line in `LASTS_S` at most."""
+    """Logs at most one line per `LASTS_S`. Call `note` regularly."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -21,7 +21,7 @@ class UnreadinessLog:
         self._due_s = 0.0
 
     def note(self, reason: str) -> None:
-        """Log the reason if it is due; "": the member serves."""
+        """Log the reason if it is due. An empty reason means that the member is ready."""
         now_s = self._clock.monotonic_s()
         if reason != self._reason:
             self._reason, self._due_s = reason, now_s + LASTS_S

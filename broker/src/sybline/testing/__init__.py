@@ -1,9 +1,9 @@
-"""A broker inside the test process, for the tests of programs that use Sybline.
+"""An in-process broker for testing programs that use Sybline.
 
     async with sybline.testing.broker() as broker:
         await broker.create_queue("orders")
 
-No port, no disk, no other process. The rules are those of members, because the same code carries them out.
+It needs no port, disk or other process. It behaves like a cluster, because it runs the same code as a member.
 """
 
 from typing import Final
@@ -22,7 +22,7 @@ _TIMEOUT_S: Final = 10.0
 
 
 def broker(*, timeout: float = _TIMEOUT_S) -> Broker:
-    """Return a new broker without queues. Use it like one of `sybline.connect`, also with `blocking()`.
+    """Return a new broker without queues. Use it like the result of `sybline.connect`, also with `blocking()`.
 
     Args:
         timeout: Seconds that a call may take.

@@ -1,4 +1,4 @@
-"""A member without a port: the services of the API on a log in memory, called by a client of the same process."""
+"""An in-process member: the gRPC services on an in-memory log, called directly by the client."""
 
 import asyncio
 from collections.abc import Callable
@@ -30,7 +30,7 @@ _NO_PASSWORD: Final = PasswordHash("scrypt", b"", 2, 1, 1, b"")
 
 
 class MemoryMember(Channel):
-    """The only member of a cluster, and the channel to it. It ends when the channel is closed."""
+    """A single-member cluster, and the channel to it. It stops when the channel is closed."""
 
     def __init__(self) -> None:
         clock = SystemClock()
@@ -57,7 +57,7 @@ class MemoryMember(Channel):
         self._ticking = asyncio.create_task(self._tick())
 
     async def _tick(self) -> None:
-        """Carry out changes that are due by time, such as the return of a message after its delay."""
+        """Apply timed changes when they are due, such as the requeue of a delayed message."""
         log = self._log
         while True:
             self._applied.clear()
@@ -99,7 +99,7 @@ class MemoryMember(Channel):
 
 
 class _Details:
-    """The facts about a call by which gRPC finds its handler."""
+    """The call details by which gRPC finds a handler."""
 
     def __init__(self, method: str, invocation_metadata: tuple[tuple[str, str], ...]) -> None:
         self.method = method
@@ -124,13 +124,13 @@ class MemoryCall(Call):
         await asyncio.sleep(0)
 
     def cancel(self) -> None:
-        """Give the call up."""
+        """Cancel the call."""
         if self.code is None:
             self.end(grpc.StatusCode.CANCELLED, "cancelled here")
             self.serving.cancel()
 
     async def serve(self, handler: Any, context: "_CallContext") -> None:
-        """Let the service answer."""
+        """Run the service's handler for this call."""
         try:
             if handler.response_streaming:
                 await handler.stream_stream(None, context)
@@ -142,8 +142,8 @@ class MemoryCall(Call):
         finally:
             self.end(grpc.StatusCode.UNAVAILABLE, "the broker of the test has ended")
             self.requests.put_nowait(None)  # as in gRPC, a read that is under way ends with the call
-            for tell in context.done_callbacks:
-                tell(context)
+            for callback in context.done_callbacks:
+                callback(context)
 
 
 class _Aborted(Exception):
@@ -168,8 +168,8 @@ class _CallContext:
     def peer(self) -> str:
         return "memory:0"
 
-    def add_done_callback(self, tell: Callable[[Any], None]) -> None:
-        self.done_callbacks.append(tell)
+    def add_done_callback(self, callback: Callable[[Any], None]) -> None:
+        self.done_callbacks.append(callback)
 
     async def read(self) -> Any:
         request = await self._call.requests.get()

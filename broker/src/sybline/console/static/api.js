@@ -1,7 +1,7 @@
-// Calls of the broker, and what the user may do.
+// Calls to the console's API, and the user's permissions.
 import { BASE } from "./address.js";
 
-const PATIENCE_MS = 8000; // of a page that shows news
+const TIMEOUT_MS = 8000; // Timeout of a page's poll.
 
 const NOBODY = { username: "", rights: [], cluster: "", problem: "" };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
@@ -12,7 +12,7 @@ export async function send(route, options) {
   try {
     return await fetch(`${BASE}api/${route}`, { ...options, headers: { "Sybline-Console": BASE } });
   } catch {
-    throw new Error("The console does not answer: it was stopped, or cannot be reached.");
+    throw new Error("The console is not responding: it was stopped, or is unreachable.");
   }
 }
 
@@ -32,8 +32,8 @@ async function read(route, options) {
   return parse(response);
 }
 
-/** Return what the console puts together for a page, such as "members". */
-export const look = (what) => read(what, { signal: AbortSignal.timeout(PATIENCE_MS) });
+/** Fetch the data of a page, such as "members". */
+export const look = (what) => read(what, { signal: AbortSignal.timeout(TIMEOUT_MS) });
 
 /** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue". */
 export const call = (method, request = {}) =>
@@ -50,11 +50,11 @@ export async function listAll(method, field) {
   return found;
 }
 
-/** Return the name of the user who is logged in, and learn its rights; "" without a login. */
+/** Load the logged-in user and its permissions. Return the user's name, or "" without a login. */
 export async function identify() {
-  const answer = await send("me").catch(() => null);
-  if (answer?.ok) localStorage.setItem(ME, await answer.text());
-  // Without a leader no member can say who this is. The last answer still tells which pages to show.
+  const response = await send("me").catch(() => null);
+  if (response?.ok) localStorage.setItem(ME, await response.text());
+  // Without a leader, no member can identify the user. The cached response still decides which pages to show.
   user = JSON.parse(localStorage.getItem(ME)) ?? NOBODY;
   return user.username;
 }
@@ -62,7 +62,7 @@ export async function identify() {
 /** Return the name of the user who is logged in. */
 export const me = () => user.username;
 
-/** Return the name of the cluster; "" if no member has told it yet. */
+/** Return the name of the cluster, or "" if no member has reported it yet. */
 export const clusterName = () => user.cluster;
 
 /** Return why this browser cannot log in; "" if it can. */
@@ -71,20 +71,20 @@ export const loginProblem = () => user.problem;
 /** Forget the user, but not the cluster. */
 export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY, cluster: user.cluster }));
 
-/** Let the session last as long as a new one. Pages notice by themselves if it has ended. */
+/** Renew the session. If it has expired, the pages notice at their next poll. */
 export const renew = () => send("call/Accounts/RenewSession", { method: "POST" }).catch(() => {});
 
-const rightTo = (action) => user.rights.find((right) => right.action === action);
+const permissionFor = (action) => user.rights.find((permission) => permission.action === action);
 
-const fits = (pattern, name) =>
+const matches = (pattern, name) =>
   pattern === "*" || pattern === name || (pattern.endsWith("*") && name.startsWith(pattern.slice(0, -1)));
 
 /** Return whether the user may do something, to a queue or key if it has one. This hides buttons; members decide. */
 export function can(action, name = "*") {
-  const right = rightTo(action);
-  if (!right || right.deny.some((each) => fits(each, name))) return false;
-  return right.allow.some((each) => fits(each, name));
+  const permission = permissionFor(action);
+  if (!permission || permission.deny.some((each) => matches(each, name))) return false;
+  return permission.allow.some((each) => matches(each, name));
 }
 
 /** Return whether the user may do one of the actions, to anything. */
-export const canAny = (actions) => actions.some((action) => rightTo(action)?.allow.length);
+export const canAny = (actions) => actions.some((action) => permissionFor(action)?.allow.length);

@@ -1,10 +1,10 @@
-// Sessions: the user of each, what it holds, and how to end it.
+// The consumers page: each session's user and unacked messages.
 import { call, can, listAll } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 
-/** Say what a session holds in a queue, and since when: the first message of a consumer that hangs only gets older. */
+/** Describe a session's unacked messages in a queue. A growing age reveals a consumer that hangs. */
 const describe = ({ queue, messages, held_ms: ms }) =>
   `${count(Number(messages))} of ${queue}${Number(ms) < 1000 ? "" : ` for ${age(Number(ms) / 1000)}`}`;
 
@@ -14,10 +14,10 @@ export function consumersPage(main) {
     holding = h("input", { type: "checkbox", checked: true, onchange: draw });
   let sessions = [];
   main.append(
-    h("header.head", h("h1", "Consumers"), h("label.check", holding, h("span", "Only those that hold messages"))),
+    h("header.head", h("h1", "Consumers"), h("label.check", holding, h("span", "Only with unacked messages"))),
     h(
       "div.card.table",
-      table({ User: "name", Holds: "", "Last used": "n", "Login ends in": "n wide", "": "" }, rows),
+      table({ User: "name", Unacked: "", "Last used": "n", "Session expires in": "n wide", "": "" }, rows),
       none,
     ),
   );
@@ -25,7 +25,7 @@ export function consumersPage(main) {
   function end(session) {
     ask({
       title: `End a session of ${session.username}`,
-      text: "Its messages return to their queues at once, and do not count as failed. Its program has to log in again.",
+      text: "Its unacked messages are requeued without counting as failed attempts. The client must log in again.",
       action: "End session",
       danger: true,
       shown: () => command("sessions end", session.username, ["--id", session.id]),
@@ -35,7 +35,7 @@ export function consumersPage(main) {
 
   function draw() {
     const shown = sessions.filter((session) => !holding.checked || session.held.length);
-    setText(none, shown.length ? "" : "No consumer holds a message now.");
+    setText(none, shown.length ? "" : "No consumer has unacked messages.");
     rows.replaceChildren(
       ...shown.map((session) =>
         h(

@@ -1,32 +1,32 @@
-// Dead letters, grouped by where they came from and why, each group with its way back.
+// The dead letters page: dead letters by source queue and reason.
 import { pathOf } from "./address.js";
 import { call, can, look } from "./api.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { explain, moveBack } from "./redrive.js";
 
-const LOOKED_AT = 1000; // messages of each queue, for the reasons
+const PEEKED_MAX = 1000; // Messages to peek per queue, to count the reasons.
 
 export function deadLettersPage(main) {
   const rows = h("tbody"),
     none = h("p.none");
-  const reasons = new Map(); // of each queue, as text; looked up when the number of messages to look at changes
+  const reasons = new Map(); // By queue. Fetched again when the number of messages to peek changes.
   main.append(
     h("header.head", h("h1", "Dead letters")),
-    h("div.card.table", table({ "Came from": "name", Messages: "n", Why: "", Oldest: "n wide", "": "" }, rows), none),
+    h("div.card.table", table({ "Source queue": "name", Messages: "n", Reason: "", Oldest: "n wide", "": "" }, rows), none),
   );
 
   /** Say why messages are in a dead-letter queue. */
   async function explainAll({ name, ready }) {
-    const looked = Math.min(ready, LOOKED_AT),
+    const peeked = Math.min(ready, PEEKED_MAX),
       known = reasons.get(name);
-    if (known?.looked === looked) return known.text;
-    const { messages } = await call("Queues/PeekMessages", { name, page_size: LOOKED_AT, body_bytes_max: 1 });
+    if (known?.peeked === peeked) return known.text;
+    const { messages } = await call("Queues/PeekMessages", { name, page_size: PEEKED_MAX, body_bytes_max: 1 });
     const found = Map.groupBy(messages, (message) => message.dead_letter?.reason ?? "");
     const text = [...found]
-      .map(([reason, some]) => `${count(some.length)}${some.length === LOOKED_AT ? "+" : ""} ${explain(reason)}`)
+      .map(([reason, some]) => `${count(some.length)}${some.length === PEEKED_MAX ? "+" : ""} ${explain(reason)}`)
       .join(", ");
-    reasons.set(name, { looked, text });
+    reasons.set(name, { peeked, text });
     return text;
   }
 
@@ -45,7 +45,7 @@ export function deadLettersPage(main) {
       h("td.n", count(ready)),
       h("td", why),
       h("td.n.wide", age(oldest)),
-      h("td.do", can("RedriveQueue", name) && button("Move back", () => moveBack({ queue: name, origin, total: ready }))),
+      h("td.do", can("RedriveQueue", name) && button("Redrive", () => moveBack({ queue: name, origin, total: ready }))),
     );
 
   return watch(

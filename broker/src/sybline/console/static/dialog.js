@@ -1,4 +1,4 @@
-// One dialog for everything that changes something: what will happen, what to fill in, and the same as a command.
+// The dialog for every change: its effect, its input fields, and the equivalent command.
 import { button, h, setText, visible } from "./dom.js";
 
 /** Quote an argument for a shell where it needs that. */
@@ -18,14 +18,14 @@ export function command(what, ...parts) {
   return ["sybline", what, ...words].join(" ");
 }
 
-/** Return the names in a text, one a line. */
+/** Return the names in a text, one per line. */
 export const listed = (text) =>
   text
     .split("\n")
     .map((line) => line.trim())
     .filter(Boolean);
 
-/** Return what a text lists that `before` has not, and the other way round. */
+/** Return the names that a text adds to `before` (`more`) and removes from it (`less`). */
 export function compare(before, text) {
   const names = listed(text),
     known = before.map((name) => name.trim());
@@ -37,10 +37,12 @@ export function compare(before, text) {
 
 /**
  * Open a dialog.
- * fields: [{name, label, type, value, hint, required, options}], options: [[value, label]], type "list": as `listed`
- * reads it; typed: a name that must be typed first; shown(values): the command; run(values, say): does it and returns
- * the text of the result. After that, `done` is called, and live.js asks for news.
- * say(progress) returns whether the dialog is still open: work in steps ends when it is closed.
+ * fields: [{name, label, type, value, hint, required, options}]. Options are [[value, label]]; the type "list" is
+ * parsed by `listed`.
+ * typed: A name that the user must type to confirm.
+ * shown(values): Returns the equivalent command.
+ * run(values, say): Performs the action and returns the result's text. Then `done` is called, and live.js refreshes the
+ * page. say(progress) returns whether the dialog is still open, so that work in steps can stop when it is closed.
  */
 export function ask({
   title,
@@ -120,8 +122,8 @@ export function ask({
           field.hint && h("small", field.hint),
         ),
       ),
-      typed && h("label", h("span", "Type the name ", h("code", typed), " to go on"), proof),
-      shown && h("p.command", h("span", "As a command"), line),
+      typed && h("label", h("span", "Type the name ", h("code", typed), " to confirm"), proof),
+      shown && h("p.command", h("span", "Equivalent command"), line),
       problem,
       result,
       h("div.actions", close, go),

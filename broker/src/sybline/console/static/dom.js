@@ -1,4 +1,4 @@
-// Elements without HTML: every text that comes from outside becomes a text node, so it can be nothing else.
+// Builds elements without HTML strings. External text always becomes a text node, so it cannot inject markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -29,7 +29,7 @@ function make(create, what, parts) {
   return put(element, hasAttributes ? parts.slice(1) : parts);
 }
 
-/** Give an element these children instead of its own. Lists are taken apart; false, null and undefined are left out. */
+/** Replace an element's children. Lists are flattened; false, null and undefined are skipped. */
 export function put(element, ...children) {
   element.replaceChildren(
     ...children
@@ -51,19 +51,19 @@ export function table(columns, rows, kind = "table") {
   return h(kind, h("thead", h("tr", heads)), rows);
 }
 
-/** Change a text only if it is another one: untouched rows cost no layout. */
+/** Set a node's text only if it differs, so that unchanged rows cause no layout. */
 export function setText(node, text) {
   const shown = shownIn(node, text ?? "");
   if (node.textContent !== shown) node.textContent = shown;
 }
 
-const hasMouse = matchMedia("(hover: hover)"); // a finger leaves the state "hover" behind
+const hasMouse = matchMedia("(hover: hover)"); // On a touch screen, ":hover" sticks after a tap.
 
 /** Return whether a pointer or the keyboard is in an element. */
 export const isUsed = (element) =>
   (hasMouse.matches && element.matches(":hover")) || element.querySelector(":focus-visible") !== null;
 
-/** Return whether a key is a command of the page, because it is pressed alone and not in a field. */
+/** Return whether a key press is a shortcut: without modifiers, and outside of input fields. */
 export const isCommand = (event) =>
   !event.metaKey && !event.ctrlKey && !event.altKey && !event.target.closest("input, textarea, select, dialog");
 

@@ -1,24 +1,24 @@
-// What changes: asked for again and again while the page is visible, also after a failure.
+// Polls for data while the page is visible, also after a failure.
 import { isUsed, setText } from "./dom.js";
 
 const EVERY_MS = 2000;
-const LISTED = 1000; // entries that members list at once. Longer lists are asked for less often, in proportion
+const LISTED = 1000; // Page size of members' lists. Longer lists are polled proportionally less often.
 
 const problem = document.getElementById("problem");
-const complain = (text) => setText(problem, text);
+const showError = (text) => setText(problem, text);
 
 /**
- * Call `take(data, isAsked)` with what `ask` returns, again and again; return what stops it. `isAsked`: a dialog has just
- * changed something, and its user wants to see that.
- * still: an element that stays as it is while a pointer or the keyboard is in it, so that no click meets another row.
- * failed: gets the text of an error; without it, the text appears below the page.
+ * Poll `ask` and call `take(data, isAsked)` with each result. Return a function that stops polling.
+ * isAsked: A dialog has just changed something, so the page must update.
+ * still: An element that is not redrawn while it is hovered or focused, so that a click cannot hit the wrong row.
+ * failed: Receives the text of an error. By default, the text appears below the page.
  */
-export function watch(ask, take, { still, failed = complain } = {}) {
+export function watch(ask, take, { still, failed = showError } = {}) {
   let timer,
     before,
     ended = false;
 
-  async function again(event) {
+  async function poll(event) {
     clearTimeout(timer);
     if (document.hidden || ended) return;
     let data, error;
@@ -28,25 +28,25 @@ export function watch(ask, take, { still, failed = complain } = {}) {
       error = thrown;
     }
     if (ended) return;
-    clearTimeout(timer); // of another call of this function, which an event began meanwhile
-    timer = setTimeout(again, EVERY_MS * Math.max(1, Math.ceil((data?.total ?? 0) / LISTED)));
+    clearTimeout(timer); // An event may have started another poll meanwhile.
+    timer = setTimeout(poll, EVERY_MS * Math.max(1, Math.ceil((data?.total ?? 0) / LISTED)));
     if (error) return failed(error.message);
-    complain("");
+    showError("");
     const isAsked = event?.type === "changed",
-      news = still && JSON.stringify(data);
-    if (still && !isAsked && (news === before || isUsed(still))) return;
-    before = news;
+      snapshot = still && JSON.stringify(data);
+    if (still && !isAsked && (snapshot === before || isUsed(still))) return;
+    before = snapshot;
     take(data, isAsked);
   }
 
-  document.addEventListener("visibilitychange", again);
-  addEventListener("changed", again);
-  again();
+  document.addEventListener("visibilitychange", poll);
+  addEventListener("changed", poll);
+  poll();
   return () => {
     ended = true;
     clearTimeout(timer);
-    document.removeEventListener("visibilitychange", again);
-    removeEventListener("changed", again);
-    complain("");
+    document.removeEventListener("visibilitychange", poll);
+    removeEventListener("changed", poll);
+    showError("");
   };
 }

@@ -1,4 +1,4 @@
-// The frame around every page: navigation, keys, colours, the login, and which page an address means.
+// The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, namedPage, namedQueue } from "./address.js";
 import { canAny, clusterName, forget, identify, renew, send } from "./api.js";
 import { consumersPage } from "./consumers.js";
@@ -27,7 +27,7 @@ let leave = () => {};
 let used = Date.now();
 
 const root = document.documentElement.dataset;
-root.theme = localStorage.getItem("theme") ?? ""; // "": as the system says
+root.theme = localStorage.getItem("theme") ?? ""; // "" follows the system.
 
 function flipTheme() {
   const isDark = root.theme ? root.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
@@ -36,7 +36,7 @@ function flipTheme() {
 }
 
 async function logOut() {
-  await send("logout", { method: "POST" }).catch(() => {}); // then the session ends by time
+  await send("logout", { method: "POST" }).catch(() => {}); // If this fails, the session expires later.
   forget();
   askLogin();
 }
@@ -80,7 +80,7 @@ function nameCluster(page) {
   put(document.getElementById("cluster"), clusterName());
 }
 
-/** Show the page of the address bar; every page returns what ends it. */
+/** Show the page that the URL names. Every page returns its cleanup function. */
 async function show() {
   leave();
   const user = await identify();

@@ -1,19 +1,30 @@
-// Members: health, lag, disk, and whether each may be stopped now.
+// The members page: health, lag, disk, and whether each member is safe to stop.
 import { call, look } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, bytes, count, h, setText } from "./dom.js";
 import { watch } from "./live.js";
 
-/** Say in one sentence how the cluster is, and how much more may fail: [tone, what, what it means]. */
+const CERTIFICATES = { clients: "Client certificate", peers: "Peer certificate" };
+const certificateName = (usage) => CERTIFICATES[usage] ?? usage;
+const failures = (number, more = "") => `${number} ${more}member ${number === 1 ? "failure" : "failures"}`;
+
+/** Say when a certificate expires, given the seconds left. */
+function expiry(seconds) {
+  if (seconds <= 0) return "has expired";
+  const days = Math.round(seconds / 86400);
+  return `expires in ${days < 2 ? age(seconds).replace("1 d", "1 day") : `${days} days`}`;
+}
+
+/** Summarize the cluster's health and how many more failures it tolerates: [tone, headline, explanation]. */
 export function verdict({ members, has_leader: hasLeader }) {
-  if (!members.length) return ["good", "The cluster answers.", "You may not see its members."];
-  const list = (some) => some.map((one) => `${one.name} ${one.does}`).join(" and ");
+  if (!members.length) return ["good", "The cluster is available.", "You have no permission to list its members."];
+  const list = (some) => some.map((one) => `${one.name} is ${one.state.toLowerCase()}`).join(" and ");
   if (!hasLeader) {
-    const away = list(members.filter((one) => one.does === "is away"));
+    const unreachable = list(members.filter((one) => one.state === "Unreachable"));
     return [
       "bad",
-      away ? `${away}, and no member leads.` : "No member leads.",
-      "Nothing can be published or consumed until a majority of members is back. What was acknowledged is safe.",
+      unreachable ? `${unreachable}, and there is no leader.` : "There is no leader.",
+      "Publishing and consuming resume when a majority of members is back. Confirmed messages are safe.",
     ];
   }
   const missing = members.filter((one) => !one.ready),
@@ -22,36 +33,37 @@ export function verdict({ members, has_leader: hasLeader }) {
     return [
       "warn",
       `${list(missing)}.`,
-      `The others serve and nothing is lost, but ${spare > 0 ? `only ${spare} more` : "none of them"} may fail now.`,
+      "The cluster is available and nothing is lost, but it tolerates " +
+        `${spare > 0 ? failures(spare, "more ") : "no further failure"}.`,
     ];
   return [
     "good",
-    "All members serve.",
+    "All members are ready.",
     members.length === 1
-      ? "There is only one: if it fails, the cluster stands still."
+      ? "There is only one member: if it fails, the cluster is unavailable."
       : spare > 0
-        ? `${spare === 1 ? "One" : spare} may fail without loss or standstill.`
-        : "None may fail.",
+        ? `The cluster tolerates ${failures(spare)} without data loss.`
+        : "The cluster tolerates no member failure.",
   ];
 }
 
-/** Return what is to be done about a member. */
+/** Return a member's alarms, including certificates that expire soon. */
 const alarmsOf = ({ alarms, certificates }) => [
   ...alarms,
   ...certificates
     .filter((one) => one.ends_soon)
-    .map(({ usage, left_s: left }) => `certificate for ${usage} ${left > 0 ? `ends in ${age(left)}` : "has ended"}`),
+    .map(({ usage, left_s: left }) => `${certificateName(usage)} ${expiry(left)}`),
 ];
 
-/** Make the card of a member. Texts of the broker name it by its number. */
+/** Make a member's card. It shows the id, because the broker's messages refer to members by id. */
 export const memberCard = (member, heading, details, more) =>
   h(
     "article.card",
-    h(heading, member.name, h("span", `member ${member.id} ${member.does}`)),
+    h(heading, member.name, h("span", `${member.state} · ID ${member.id}`)),
     details,
     alarmsOf(member).map((alarm) => h("p.warn", alarm)),
     member.ready &&
-      h("p.stop", { "data-may": String(member.may_stop) }, member.may_stop ? "May be stopped now" : member.why),
+      h("p.stop", { "data-may": String(member.may_stop) }, member.may_stop ? "Safe to stop" : member.why),
     more,
   );
 
@@ -60,28 +72,28 @@ export function membersPage(main) {
     cards = h("div.members");
   main.append(h("header.head", h("h1", "Members")), say, cards);
 
-  function handOver(member) {
+  function transferLeadership(member) {
     ask({
-      title: `Let ${member.name} lead`,
-      text: "No publish fails; clients wait for the moment it takes.",
-      action: "Hand over",
+      title: `Transfer leadership to ${member.name}`,
+      text: "No publish fails; clients pause briefly.",
+      action: "Transfer",
       shown: () => command("members transfer-leadership", member.id),
       async run() {
         await call("Admin/TransferLeadership", { target: member.id });
-        return `${member.name} leads.`;
+        return `${member.name} is the leader.`;
       },
     });
   }
 
-  const factsOf = (member) => [
-    ["Serves", member.ready ? "yes" : member.why_not || "no answer"],
-    ["Behind the leader", member.leads ? "–" : `${count(Number(member.lag))} entries`],
-    ["Free on its disk", member.disk_free === null ? "not known" : bytes(member.disk_free)],
-    ["Its log", member.log === null ? "not known" : bytes(member.log)],
-    ["Version", member.version || "not known"],
+  const detailsOf = (member) => [
+    ["Ready", member.ready ? "yes" : member.why_not || "no response"],
+    ["Replication lag", member.leads ? "–" : `${count(Number(member.lag))} entries`],
+    ["Free disk space", member.disk_free === null ? "unknown" : bytes(member.disk_free)],
+    ["Log size", member.log === null ? "unknown" : bytes(member.log)],
+    ["Version", member.version || "unknown"],
     ...member.certificates.map(({ usage, left_s: left }) => [
-      `Certificate for ${usage}`,
-      left > 0 ? `${age(left)} left` : "has ended",
+      certificateName(usage),
+      expiry(left),
     ]),
   ];
 
@@ -96,9 +108,9 @@ export function membersPage(main) {
             "h2",
             h(
               "dl",
-              factsOf(member).map(([label, value]) => h("div", h("dt", label), h("dd", value))),
+              detailsOf(member).map(([label, value]) => h("div", h("dt", label), h("dd", value))),
             ),
-            !member.leads && member.ready && data.has_leader && button("Let it lead", () => handOver(member)),
+            !member.leads && member.ready && data.has_leader && button("Make leader", () => transferLeadership(member)),
           ),
         ),
       );

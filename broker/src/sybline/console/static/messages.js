@@ -1,4 +1,4 @@
-// The messages of a queue: read without taking them, and each with what can be done to it.
+// The table of a queue's messages, which are peeked and not consumed, with their actions.
 import { call, can } from "./api.js";
 import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, command } from "./dialog.js";
@@ -8,7 +8,7 @@ import { explain } from "./redrive.js";
 const PAGE = 50;
 const COLUMNS = { "#": "n", Body: "", State: "wide", Age: "n", Failed: "n wide" };
 
-/** Return the two rows of a message: one line, and below it all of it, which a click shows. */
+/** Return a message's two rows: a summary, and the details that a click expands. */
 function messageRows(queue, message, number, actions) {
   const bytes = fromBase64(message.body),
     body = decode(bytes, bytes.length < message.size),
@@ -52,10 +52,10 @@ function messageRows(queue, message, number, actions) {
   return [row, full];
 }
 
-/** The table of messages, page by page; `begin()` shows the first page anew. */
+/** Return the paged table of messages. `begin()` reloads the first page. */
 export function messageTable(name) {
   const rows = h("tbody"),
-    note = h("p", "Looking takes nothing from consumers."),
+    note = h("p", "Peeking does not consume messages."),
     more = h("button", { type: "button", hidden: true, onclick: () => load(next) }, "Show more");
   const mayPeek = can("PeekQueue", name);
   let next, shown;
@@ -69,25 +69,25 @@ export function messageTable(name) {
       danger: kind === "danger",
       shown: () => command(line, name, ["--id", message.id]),
       async run() {
-        const answer = await call(method, { name, ids: [message.id] });
-        return (answer.moved ?? answer.purged) === "0" ? "Not possible: it is gone, or there is no room." : "Done.";
+        const response = await call(method, { name, ids: [message.id] });
+        return (response.moved ?? response.purged) === "0" ? "Failed: the message is gone, or the target queue is full." : "Done.";
       },
       done: begin,
     };
     return button(title, () => ask(what), kind);
   }
 
-  const moveBack = (message) =>
+  const redrive = (message) =>
     act(
       message,
-      "Move back",
-      "It comes again as new, in the queue that it came from.",
+      "Redrive",
+      "It returns to its source queue as a new message.",
       "queues redrive",
       "Queues/RedriveMessages",
     );
-  const remove = (message) => act(message, "Delete", "It will be lost.", "queues purge", "Queues/PurgeQueue", "danger");
+  const remove = (message) => act(message, "Delete", "This cannot be undone.", "queues purge", "Queues/PurgeQueue", "danger");
   const actions = (message) => [
-    message.dead_letter && can("RedriveQueue", name) && moveBack(message),
+    message.dead_letter && can("RedriveQueue", name) && redrive(message),
     message.state === "MESSAGE_STATE_READY" && can("PurgeQueue", name) && remove(message),
   ];
 
@@ -101,7 +101,7 @@ export function messageTable(name) {
       rows.append(...page.messages.flatMap((message) => messageRows(name, message, ++shown, actions)));
       next = page.next;
       more.hidden = next === "0";
-      setText(note, shown ? "The oldest first. Looking takes nothing from consumers." : "The queue is empty.");
+      setText(note, shown ? "Oldest first. Peeking does not consume messages." : "The queue is empty.");
     } catch (error) {
       setText(note, error.message);
     }
@@ -109,10 +109,10 @@ export function messageTable(name) {
 
   function begin() {
     if (mayPeek) load("0");
-    else setText(note, "You may not look at messages of this queue.");
+    else setText(note, "You have no permission to peek at this queue's messages.");
   }
   begin();
-  const again = button("Look again", begin);
+  const again = button("Refresh", begin);
   const section = h(
     "section.card.table",
     h("header.head", h("div", h("h2", "Messages"), note), mayPeek && again),

@@ -1,4 +1,4 @@
-// The first page: is it working, does anything need me, is traffic as usual, may I work on a member.
+// The overview: cluster health, queues that need attention, traffic and members.
 import { pathOf } from "./address.js";
 import { look } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
@@ -6,7 +6,7 @@ import { bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
 
-/** Say how a member is, in one line. */
+/** Describe a member's state in one line. */
 const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
   ready
     ? [
@@ -16,7 +16,7 @@ const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
       ]
         .filter(Boolean)
         .join(" · ")
-    : whyNot || "No answer.";
+    : whyNot || "No response.";
 
 export function overviewPage(main) {
   const say = h("h1"),
@@ -45,8 +45,8 @@ export function overviewPage(main) {
   function drawTraffic({ total, troubled, first, ready, ins, outs }) {
     flow.draw([ins, outs]);
     depth.draw([ready]);
-    const needing = troubled ? `${count(troubled)} ${troubled === 1 ? "queue needs" : "queues need"} you` : "";
-    setText(title, needing || (total ? "No queue needs you" : "There are no queues yet"));
+    const needing = troubled ? `${count(troubled)} ${troubled === 1 ? "queue needs" : "queues need"} attention` : "";
+    setText(title, needing || (total ? "No queue needs attention" : "There are no queues yet"));
     const others = troubled - first.length,
       rest = others > 0 && h("li", h("a", { href: "queues?show=attention" }, `and ${count(others)} more`));
     if (!isUsed(todo)) put(todo, first.map(drawTrouble), rest);
@@ -67,10 +67,10 @@ export function overviewPage(main) {
         members.replaceChildren(...data.members.map((one) => memberCard(one, "h3", h("p", describe(one)))));
         membersTitle.hidden = !data.members.length;
       },
-      { failed: (text) => judge(["bad", "No answer", text]) },
+      { failed: (text) => judge(["bad", "No response", text]) },
     ),
     watch(() => look("traffic"), drawTraffic, {
-      failed: () => setText(title, "What is in the queues is not known without a leader"),
+      failed: () => setText(title, "Queue statistics are unavailable without a leader"),
     }),
   ];
   return () => stops.forEach((stop) => stop());

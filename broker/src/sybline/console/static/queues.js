@@ -1,4 +1,4 @@
-// All queues: what is in them, what moves, and which ones need attention.
+// The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue } from "./actions.js";
 import { go, pathOf } from "./address.js";
 import { can, look } from "./api.js";
@@ -6,7 +6,7 @@ import { sparkline } from "./chart.js";
 import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
 import { watch } from "./live.js";
 
-const STEP = 50; // rows drawn at first, and again each time when the last one is almost in sight
+const STEP = 50; // Rows to draw at first, and to add whenever the end of the table comes into view.
 const COLUMNS = [
   // key, title, class
   ["name", "Queue", "name"],
@@ -14,7 +14,7 @@ const COLUMNS = [
   ["trend", "Last minute", "trend"],
   ["in", "In / s", "n wide"],
   ["out", "Out / s", "n wide"],
-  ["leased", "Leased", "n wider"],
+  ["leased", "Unacked", "n wider"],
   ["consumers", "Consumers", "n wider"],
   ["oldest_s", "Oldest", "n wide"],
 ];
@@ -41,9 +41,9 @@ export function queuesPage(main) {
     down = true,
     view = new URLSearchParams(location.search).get("show") === "attention" ? 1 : 0;
   let queues = new Map(); // by name
-  let missing; // how many the console did not send yet
-  let fitting = []; // in order
-  let shown = []; // the first of them
+  let missing; // Number of queues that have not loaded yet.
+  let matching = []; // The queues that match the filter, sorted.
+  let shown = []; // Those of them that are drawn.
   let most = STEP; // rows
 
   const totals = ["Ready", "In / s", "Out / s", "Need attention"].map((label) => ({
@@ -161,10 +161,10 @@ export function queuesPage(main) {
     [
       [count(sum("ready")), `${signed(grown)} in the last minute`],
       hasRates ? [short(sum("in")), `to ${count(all.filter((q) => q.in).length)} queues`] : ["–", ""],
-      hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"] : ["–", ""],
+      hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers are falling behind" : "consumers are keeping up"] : ["–", ""],
       [
         count([...why.values()].flat().length),
-        [...why].map(([what, some]) => `${what}: ${some.length}`).join(" · ") || "nothing to do",
+        [...why].map(([what, some]) => `${what}: ${some.length}`).join(" · ") || "none",
       ],
     ].forEach(([value, more], i) => {
       setText(totals[i].value, value);
@@ -176,9 +176,9 @@ export function queuesPage(main) {
   /** Choose the queues to show, and their order. They come by name, which remains the order among equals. */
   function arrange() {
     const words = filter.value.toLowerCase();
-    fitting = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
-    if (sort !== "name") fitting.sort((a, b) => (down ? b[sort] - a[sort] : a[sort] - b[sort]));
-    else if (down) fitting.reverse();
+    matching = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
+    if (sort !== "name") matching.sort((a, b) => (down ? b[sort] - a[sort] : a[sort] - b[sort]));
+    else if (down) matching.reverse();
     chips.forEach((chip, i) => chip.setAttribute("aria-pressed", String(i === view)));
     heads.forEach((head, i) =>
       COLUMNS[i][0] === sort
@@ -189,7 +189,7 @@ export function queuesPage(main) {
   }
 
   function drawRows() {
-    shown = fitting.slice(0, most);
+    shown = matching.slice(0, most);
     shown.forEach(draw);
     shown.forEach(({ view: { row } }, i) => {
       if (body.children[i] !== row) body.insertBefore(row, body.children[i] ?? null);
@@ -199,9 +199,9 @@ export function queuesPage(main) {
   }
 
   function describeRest() {
-    if (missing) return `${count(missing)} more queues are on their way.`;
-    if (!shown.length) return "No queue fits.";
-    return shown.length < fitting.length ? `${count(shown.length)} of ${count(fitting.length)}` : "";
+    if (missing) return `${count(missing)} more queues are loading.`;
+    if (!shown.length) return "No queue matches.";
+    return shown.length < matching.length ? `${count(shown.length)} of ${count(matching.length)}` : "";
   }
 
   function keys(event) {
@@ -222,10 +222,10 @@ export function queuesPage(main) {
   document.addEventListener("keydown", keys);
   const scrolled = new IntersectionObserver(
     ([{ isIntersecting }]) => {
-      if (!isIntersecting || shown.length === fitting.length) return;
+      if (!isIntersecting || shown.length === matching.length) return;
       most += STEP;
       drawRows();
-      scrolled.unobserve(rest); // observing anew tells at once whether the end is still in sight
+      scrolled.unobserve(rest); // Observing again reports at once whether the end is still in view.
       scrolled.observe(rest);
     },
     { rootMargin: "400px" },

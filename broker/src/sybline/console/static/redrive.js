@@ -1,11 +1,11 @@
-// Moving dead letters back, with progress: call by call, until nothing is left that could move.
+// The redrive dialog. It moves dead letters in batches and shows the progress.
 import { call } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { count, messages } from "./dom.js";
 
 const STEP = 1000;
 
-const REASONS = { delivery_limit: "failed too often", discarded: "rejected by a consumer" };
+const REASONS = { delivery_limit: "reached max attempts", discarded: "rejected by a consumer" };
 
 /** Say in words why a message is in a dead-letter queue. */
 export const explain = (reason) => REASONS[reason] ?? (reason || "published here");
@@ -16,32 +16,32 @@ export const explain = (reason) => REASONS[reason] ?? (reason || "published here
  */
 export function moveBack({ queue, origin, total, done }) {
   ask({
-    title: `Move dead letters ${origin ? `back to ${origin}` : "to another queue"}`,
-    text: `${queue} has ${messages(total)}. What you move comes again as new, behind what is there.`,
+    title: `Redrive dead letters ${origin ? `to ${origin}` : "to another queue"}`,
+    text: `${queue} has ${messages(total)}. They are appended to the target queue as new messages.`,
     fields: [
       {
         name: "count",
-        label: "How many",
+        label: "Count",
         type: "number",
         min: 1,
         value: total,
-        hint: "the oldest first",
+        hint: "oldest first",
         required: true,
       },
       {
         name: "reason",
-        label: "Which",
+        label: "Reason",
         options: [["", "all"], ...Object.entries(REASONS)],
       },
       {
         name: "target",
-        label: "To",
+        label: "Target queue",
         value: "",
         required: !origin,
-        hint: origin ? `a queue; empty: where each came from, ${origin}` : "because the queue they came from is deleted",
+        hint: origin ? `default: the source queue, ${origin}` : "required, because the source queue was deleted",
       },
     ],
-    action: "Move back",
+    action: "Redrive",
     shown: ({ count: wanted, target, reason }) =>
       command(
         "queues redrive",
@@ -54,13 +54,13 @@ export function moveBack({ queue, origin, total, done }) {
       let moved = 0;
       while (moved < Number(wanted)) {
         const step = Math.min(STEP, Number(wanted) - moved);
-        const answer = await call("Queues/RedriveMessages", { name: queue, count: String(step), target, reason });
-        if (answer.moved === "0") break;
-        moved += Number(answer.moved);
+        const response = await call("Queues/RedriveMessages", { name: queue, count: String(step), target, reason });
+        if (response.moved === "0") break;
+        moved += Number(response.moved);
         if (!say(`${count(moved)} of ${count(Number(wanted))} moved …`)) break;
       }
       if (moved === Number(wanted)) return `${messages(moved)} moved.`;
-      const why = `${reason ? "have another reason, " : ""}found no room, or consumers took them`;
+      const why = `${reason ? "have another reason, " : ""}did not fit into the target queue, or were consumed`;
       return `${messages(moved)} moved; the others ${why}.`;
     },
     done,

@@ -1,4 +1,4 @@
-// Users and roles: what each may do, and the answer to "may X read Y?".
+// The users page: users, roles and their permissions, and an access check.
 import { call, can, listAll, me } from "./api.js";
 import { ask, command, compare, listed } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
@@ -6,21 +6,21 @@ import { watch } from "./live.js";
 
 const QUESTIONS = [
   ["publish to", "SubmitMessage"],
-  ["read", "GetMessages"],
+  ["consume from", "GetMessages"],
   ["purge", "PurgeQueue"],
-  ["look into", "PeekQueue"],
-  ["put back dead letters of", "RedriveQueue"],
+  ["peek at", "PeekQueue"],
+  ["redrive", "RedriveQueue"],
 ];
 
 const ownRole = (username) => `user.${username}`; // as `sybline users add` names it
 const BUILT_IN = { ROOT: "everything", DENY: "nothing" }; // what these allow, whatever actions there are
 const ROLES_NAMED = 12; // in a hint
 
-/** Return one side of rights, "allow" or "deny", as `sybline roles put` takes it. */
+/** Return the "allow" or "deny" side of permissions, as `sybline roles put` takes it. */
 const linesOf = (rights, side) =>
   rights.flatMap((right) => right[side].map((name) => (name === "*" ? right.action : `${right.action}:${name}`)));
 
-/** Return the rights that such lines stand for. */
+/** Parse such lines into permissions. */
 function read(given) {
   const rights = new Map();
   for (const side of ["allow", "deny"]) {
@@ -33,7 +33,7 @@ function read(given) {
   return [...rights.values()];
 }
 
-/** Say in words what rights allow; actions with the same names together. */
+/** Describe permissions in words, grouping the actions that apply to the same names. */
 function describe(rights) {
   const groups = Map.groupBy(
     rights.flatMap((right) =>
@@ -101,7 +101,7 @@ export function usersPage(main) {
   function add() {
     ask({
       title: "New user",
-      text: "For one program: what it publishes and what it consumes, and nothing else.",
+      text: "An application user that may only publish and consume as listed.",
       fields: [
         { name: "username", label: "Name", required: true },
         { name: "password", label: "Password", type: "password", required: true },
@@ -109,9 +109,9 @@ export function usersPage(main) {
           name: "publish",
           label: "May publish to",
           type: "list",
-          hint: "routing keys, one a line; a* is all that begin with a",
+          hint: "routing keys, one per line; a* matches every name that starts with a",
         },
-        { name: "consume", label: "May consume", type: "list", hint: "queues, likewise" },
+        { name: "consume", label: "May consume", type: "list", hint: "queues, in the same form" },
       ],
       action: "Create",
       shown: (given) =>
@@ -129,7 +129,7 @@ export function usersPage(main) {
         const role = ownRole(given.username);
         const { users: same } = await call("Accounts/ListUsers", { prefix: given.username });
         if (same.some((one) => one.name === given.username))
-          throw new Error(`There is a user ${given.username} already.`);
+          throw new Error(`The user ${given.username} already exists.`);
         if (rights.length) await call("Accounts/PutRole", { name: role, rights });
         try {
           await call("Accounts/CreateUser", {
@@ -138,7 +138,7 @@ export function usersPage(main) {
             roles: rights.length ? [role] : [],
           });
         } catch (error) {
-          // This is refused if the user was made after all.
+          // The member rejects this if the user was created after all.
           if (rights.length) await call("Accounts/DeleteRole", { name: role }).catch(() => {});
           throw error;
         }
@@ -157,7 +157,7 @@ export function usersPage(main) {
           label: "Roles",
           type: "list",
           value: one.roles,
-          hint: `one a line, such as ${common.slice(0, ROLES_NAMED).join(", ")}`,
+          hint: `one per line, such as ${common.slice(0, ROLES_NAMED).join(", ")}`,
         },
       ],
       action: "Save",
@@ -192,17 +192,17 @@ export function usersPage(main) {
   }
 
   function putRole(role) {
-    const hint = "one right a line: ACTION, or ACTION:NAME for one queue or routing key; a* is all that begin with a";
+    const hint = "one per line: ACTION, or ACTION:NAME for one queue or routing key; a* matches every name that starts with a";
     const nameOf = (given) => role?.name ?? given.name;
     ask({
       title: role ? `Edit the role ${role.name}` : "New role",
-      text: role?.users ? "It holds at once for all users that have the role." : "",
+      text: role?.users ? "Changes apply at once to all users with this role." : "",
       fields: [
         ...(role ? [] : [{ name: "name", label: "Name", required: true }]),
         { name: "allow", label: "Allows", type: "list", value: linesOf(role?.rights ?? [], "allow"), hint },
         {
           name: "deny",
-          label: "Denies, whatever else allows it",
+          label: "Denies (overrides any allow)",
           type: "list",
           value: linesOf(role?.rights ?? [], "deny"),
         },
@@ -216,7 +216,7 @@ export function usersPage(main) {
         ),
       async run(given) {
         const { roles: same } = role ? { roles: [] } : await call("Accounts/ListRoles", { prefix: given.name });
-        if (same.some((one) => one.name === given.name)) throw new Error(`There is a role ${given.name} already.`);
+        if (same.some((one) => one.name === given.name)) throw new Error(`The role ${given.name} already exists.`);
         await call("Accounts/PutRole", { name: nameOf(given), rights: read(given) });
         return `The role ${nameOf(given)} is saved.`;
       },
@@ -240,7 +240,7 @@ export function usersPage(main) {
   function remove(one) {
     ask({
       title: `Delete ${one.name}`,
-      text: "Its sessions end, and messages that they hold go back to their queues.",
+      text: "Its sessions end, and their unacked messages are requeued.",
       typed: one.name,
       action: "Delete",
       danger: true,
@@ -258,12 +258,12 @@ export function usersPage(main) {
   async function question(event) {
     event.preventDefault();
     try {
-      const answer = await call("Accounts/CheckAccess", {
+      const response = await call("Accounts/CheckAccess", {
         username: user.value,
         action: what.value,
         entity: name.value,
       });
-      setText(verdict, `${answer.allowed ? "Yes" : "No"}: ${answer.text}.`);
+      setText(verdict, `${response.allowed ? "Yes" : "No"}: ${response.text}.`);
     } catch (error) {
       setText(verdict, error.message);
     }
@@ -274,7 +274,7 @@ export function usersPage(main) {
     section("Users", { Name: "name", Roles: "", Sessions: "n wide", "": "" }, users),
     section(
       "Roles",
-      { Name: "name", Allows: "", Users: "n wide", "": "" },
+      { Name: "name", Permissions: "", Users: "n wide", "": "" },
       roles,
       can("CreateRole") && button("New role", () => putRole()),
     ),
@@ -289,7 +289,7 @@ export function usersPage(main) {
       what,
       name,
       h("span", "?"),
-      h("button", "Ask"),
+      h("button", "Check"),
       verdict,
     ),
     lists,
