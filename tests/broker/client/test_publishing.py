@@ -213,7 +213,7 @@ async def test_a_password_that_is_refused_is_sent_once_for_each_publish(api: Api
     for _ in range(2):
         with pytest.raises(sybline.LoginRefused):
             await broker.publish("q", b"x")
-        assert not broker._publisher._may_leave.is_set()  # otherwise it logs in again at once
+        assert not broker._publisher._may_send.is_set()  # otherwise it logs in again at once
     await broker.close()
     assert api.metrics.failed_logins == 2
 

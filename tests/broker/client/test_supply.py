@@ -7,7 +7,7 @@ def handle(supply: Supply, *, each_s: float, rounds: int) -> int:
     """Let a program handle all that it may have, so many times, and return how many messages it may have then."""
     now_s = 0.0
     for _ in range(rounds):
-        supply.came(supply.messages, now_s)
+        supply.on_delivery(supply.messages, now_s)
         now_s += supply.messages * each_s
         supply.lack(0, now_s)
     return supply.messages

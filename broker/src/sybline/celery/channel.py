@@ -1,4 +1,4 @@
-"""A channel of kombu: queues, bindings, publishing and consuming."""
+"""The kombu channel: queues, bindings, publishing and consuming."""
 
 import itertools
 import logging
@@ -24,11 +24,12 @@ from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
 from sybline.client.errors import BrokerError, PublishError
 from sybline.clock import Clock, SystemClock
 
-# The prefix of queues that end with their consumer. Sybline has no such queues, so this module deletes them.
+# The prefix of auto-delete queues. Sybline has no such queues, so this module deletes them itself.
 TEMPORARY: Final = "temporary/"
-TRANSIENT_QUEUE_SIZE: Final = 10_000  # of temporary queues that are not durable: those for events and control commands
-HELD_S: Final = 600.0  # for which a worker keeps a task that is not due yet
-_GET_S: Final = 1.0  # after which `basic_get` checks whether another consumer got the message that it waits for
+TRANSIENT_QUEUE_SIZE: Final = 10_000  # For non-durable temporary queues: those for events and control commands.
+HELD_S: Final = 600.0  # A worker holds a task that is due within this time, and requeues later ones with a delay.
+_GET_S: Final = 1.0  # Interval at which `basic_get` checks whether another consumer took the message.
+# Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
 _FULL_AND_TEMPORARY: Final = re.compile(f"queue is full: '({re.escape(TEMPORARY)}.*)' holds ")
 _ABANDONED_MAX: Final = 100  # queues deleted for one message
 _TRANSIENT: Final = 1  # delivery mode of messages that may be lost, such as events
@@ -61,7 +62,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         auto_delete: bool = False,
         **_: Any,
     ) -> queue_declare_ok_t:
-        """Create a queue, unless one of this name exists. `passive`: only return how many messages it has."""
+        """Create a queue unless it exists. With `passive`, only return its number of ready messages."""
         queue = queue or f"amq.gen-{uuid()}"
         with self._shared.calling() as broker:
             if not passive:
@@ -125,7 +126,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         self.state.exchanges.pop(exchange, None)
 
     def _type_of(self, exchange: str | None) -> str | None:
-        """Return the type of an exchange; None: this connection has not declared it."""
+        """Return the type of an exchange, or None if this connection has not declared it."""
         kind: str | None = self.state.exchanges.get(exchange, {}).get("type")
         return kind
 
@@ -157,7 +158,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     # --- consuming ---
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
-        """Change how many unacked messages each consumer may have; 0: as many as possible."""
+        """Set the prefetch of each consumer. 0 means the maximum."""
         self._prefetch = min(prefetch_count or PREFETCH_MAX, PREFETCH_MAX)
         for _, subscription in list(self._by_tag.values()):
             subscription.consumer.set_prefetch(self._prefetch)
@@ -201,7 +202,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return read_message(self, lease.message.body, tag=tag, redelivered=lease.message.failures > 0)
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
-        """Return the next message of a queue; None: it has none.
+        """Return the next message of a queue, or None if it is empty.
 
         Messages that a consumer of this process has prefetched come first. With `rpc://`, `get()` leaves such a
         consumer behind, which nothing reads while `ready()` polls.
@@ -249,7 +250,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     # --- acks ---
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
-        """Remove a message from its queue. `multiple`: also all earlier ones of this channel."""
+        """Ack a message. With `multiple`, also ack all earlier ones of this channel."""
         if multiple:
             for tag in [tag for tag in list(self.unacked) if int(tag) < int(delivery_tag)]:
                 self._settle(tag, BlockingMessage.ack)

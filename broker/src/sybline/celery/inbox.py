@@ -1,4 +1,4 @@
-"""Messages that arrived for a connection of kombu.
+"""Buffers the messages delivered to one kombu connection.
 
 A thread receives from each queue. The thread that uses the connection dispatches the messages to their callbacks.
 """
@@ -30,7 +30,7 @@ class Inbox:
 
     @property
     def is_inherited(self) -> bool:
-        """Return whether this belongs to the process that forked this one."""
+        """Whether this inbox was inherited from the parent process."""
         return self._process != os.getpid()
 
     def receive(self, subscription: Subscription, deliver: Deliver) -> None:
@@ -86,7 +86,7 @@ class Inbox:
             raise ConnectionError(f"queue {subscription.queue!r}: {arrived}") from arrived
 
     def take(self, queue: str) -> Lease | None:
-        """Remove and return the oldest message of a queue; None: there is none."""
+        """Remove and return the oldest message of a queue, or None if there is none."""
         with self._changed:
             for place, (subscription, arrived, _) in enumerate(self._arrived):
                 if subscription.queue == queue and isinstance(arrived, Lease) and not arrived.is_lost:

@@ -1,4 +1,4 @@
-"""The messages that a consumer of kombu holds, from their arrival to their ack, and whether their tasks may start."""
+"""Tracks the messages that a kombu consumer holds from delivery to ack, and decides whether their tasks may start."""
 
 import logging
 import threading
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class Lease:
-    """A message that is not settled yet. If its queue redelivers it meanwhile, this stands for the new delivery."""
+    """An unacked message. If it is redelivered meanwhile, the lease switches to the new delivery."""
 
     def __init__(self, subscription: "Subscription", message: BlockingMessage) -> None:
         self.subscription = subscription
@@ -87,7 +87,7 @@ class Subscription:
         self._lock = threading.Lock()  # messages arrive in one thread, and Celery acks from several
 
     def add(self, message: BlockingMessage) -> Lease | None:
-        """Return the lease of a message that arrived; None: the program has it already, and must not get it twice."""
+        """Return the lease of a delivered message, or None if the program already has it and must not get it twice."""
         if message.id in self.unconfirmed:
             message.ack()
             return None

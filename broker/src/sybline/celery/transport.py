@@ -1,4 +1,4 @@
-"""The transport of kombu, through which Celery reaches a cluster."""
+"""The kombu transport through which Celery reaches a cluster."""
 
 from importlib.util import find_spec
 from pathlib import Path
@@ -16,7 +16,7 @@ from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 
-TIMEOUT_S: Final = 20.0  # of a call; enough for a leader election
+TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
 
 urls.extend_kombus_parser()
 if find_spec("celery") is not None:

@@ -150,7 +150,7 @@ def _may_start(request: Any, *, may_ack: bool = True) -> bool:
 
 
 def _request_of(accept_callback: Any) -> Any:
-    """Return the request that a job of the pool belongs to; None: the job is no task."""
+    """Return the request that a job of the pool belongs to, or None if the job is not a task."""
     request = getattr(accept_callback, "__self__", None)
     return request if hasattr(request, "message") else None
 

@@ -1,6 +1,6 @@
-"""The way into a cluster: addresses of members, a login, and certificates.
+"""The connection parameters of a cluster: member addresses, credentials and certificates.
 
-It does not import gRPC, because commands parse their arguments without it.
+This module does not import gRPC, so that commands can parse their arguments without it.
 """
 
 from dataclasses import dataclass, field, replace
@@ -9,32 +9,33 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
-    """Contents of PEM files: the CAs to trust, and the certificate to show, b"" for none."""
+    """The contents of PEM files: the trusted CAs, and the client certificate and key (empty without one)."""
 
     ca: bytes
     cert: bytes = b""
     key: bytes = field(default=b"", repr=False)
-    server_name: str = ""  # in the member's certificate; "": the name that is called
+    server_name: str = ""  # The name to expect in the member's certificate. Default: the host that is called.
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """Addresses of members, and a login. A password opens a session; a token belongs to one that is open already."""
+    """Member addresses and credentials: a password, which opens a session, or the token of an existing session."""
 
     addresses: tuple[str, ...]  # "host:port"
     user: str
     password: str = field(repr=False)
     token: str = field(default="", repr=False)
-    tls: Certificates | None = None  # None: plain text
-    untrimmed_password: str = field(default="", repr=False)  # if white space around it may be part of the password
-    connect_s: float = 5.0  # in which a member must accept a connection
-    uses_proxy: bool = False  # a variable such as http_proxy counts, except for addresses of this machine
-    is_for_administration: bool = False  # the session is in the members' log, so that it needs no Redis
-    is_kept: bool = False  # the token is there for later commands, too, so each one renews it
-    if_session_ended: str = "the session of this token has ended: log in again"  # what to tell a person then
+    tls: Certificates | None = None  # None means plaintext.
+    # Tried second, in case surrounding whitespace is part of the password.
+    untrimmed_password: str = field(default="", repr=False)
+    connect_s: float = 5.0  # The connect timeout.
+    uses_proxy: bool = False  # Honour variables such as http_proxy, except for loopback addresses.
+    is_for_administration: bool = False  # Keep the session in the Raft log, so that it needs no Redis.
+    is_kept: bool = False  # The token is saved for later commands, so each command renews it.
+    if_session_ended: str = "the session of this token has ended: log in again"  # The error to show then.
 
     def for_administration(self) -> "Access":
-        """Return the same access for commands that must work while Redis is away."""
+        """Return a copy for commands that must work while Redis is unavailable."""
         return replace(self, is_for_administration=True)
 
 

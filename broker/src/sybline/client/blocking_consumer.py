@@ -1,4 +1,4 @@
-"""The consumer and the messages of programs without asyncio."""
+"""The consumer and the message of the blocking API."""
 
 import asyncio
 import math
@@ -20,11 +20,11 @@ from sybline.client.loop_thread import WAKE_S, Handover, LoopThread, new_handove
 from sybline.client.message import Confirmation, Message, check_delay
 from sybline.client.timeouts import check_timeout
 
-_Arrivals: TypeAlias = Handover[Message | BaseException | None]  # None: the end
+_Arrivals: TypeAlias = Handover[Message | BaseException | None]  # None marks the end.
 
 
 class BlockingMessage(Delivered):
-    """A message of a queue. `with message:` acks it at the end, or nacks it if the block raises.
+    """A delivered message. `with message:` acks it when the block ends, or nacks it if the block raises.
 
     Only the first ack, nack or reject of a message counts.
     """
@@ -37,40 +37,51 @@ class BlockingMessage(Delivered):
         self._facts = message._facts
         self._loop = loop
         self._message = message
-        self._consumer: BlockingConsumer | None = consumer  # it lives until its message is answered
+        self._consumer: BlockingConsumer | None = consumer  # Keeps the consumer alive until the ack or nack.
 
     @property
     def is_lost(self) -> bool:
-        """Return whether the message may be delivered again: its stream was over, or its lease, before its answer."""
+        """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
         return self._message.is_lost
 
     def ack(self, *, wait: bool = False, timeout: float | None = None) -> None:
-        """Remove the message from its queue.
+        """Acknowledge the message, which removes it from its queue.
 
         Args:
-            wait: Return only once the ack is stored. Otherwise it is sent soon.
-            timeout: Seconds for that wait; giving one implies `wait`. Default: the broker's timeout.
+            wait: Block until the ack is stored. By default it is sent in the background.
+            timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
 
         Raises:
-            AckError: with `wait`: the lease had expired, or the stream ended first.
-            UnavailableError: with `wait`: no member confirmed it in time.
+            AckError: With `wait`, if the lease had expired or the stream ended first.
+            UnavailableError: With `wait`, if no member confirmed the ack in time.
         """
-        self._answer(self._message.ack, wait, timeout)
+        self._settle(self._message.ack, wait, timeout)
 
     def nack(self, *, delay: float = 0.0, wait: bool = False, timeout: float | None = None) -> None:
-        """Requeue the message as a failed attempt, for delivery after `delay` seconds. The rest is as for `ack`."""
+        """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
+
+        Args:
+            delay: Seconds before it is redelivered, up to 7 days.
+            wait: Block until the nack is stored, and raise as `ack` does.
+            timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
+        """
         check_delay(delay)
-        self._answer(partial(self._message.nack, delay=delay), wait, timeout)
+        self._settle(partial(self._message.nack, delay=delay), wait, timeout)
 
     def reject(self, *, wait: bool = False, timeout: float | None = None) -> None:
-        """Make the message a dead letter, or delete it if its queue keeps none. The rest is as for `ack`."""
-        self._answer(self._message.reject, wait, timeout)
+        """Dead-letter the message, or delete it if its queue has no dead-letter queue.
 
-    def _answer(self, answer: Callable[..., Confirmation], wait: bool, timeout: float | None) -> None:
+        Args:
+            wait: Block until the reject is stored, and raise as `ack` does.
+            timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
+        """
+        self._settle(self._message.reject, wait, timeout)
+
+    def _settle(self, settle: Callable[..., Confirmation], wait: bool, timeout: float | None) -> None:
         if wait or timeout is not None:
-            self._loop.run(_confirm, answer, timeout)
+            self._loop.run(_confirm, settle, timeout)
         else:
-            self._loop.call(answer)
+            self._loop.call(settle)
         self._consumer = None
 
     def __enter__(self) -> "BlockingMessage":
@@ -83,24 +94,24 @@ class BlockingMessage(Delivered):
         self._consumer = None
 
 
-async def _confirm(answer: Callable[..., Confirmation], timeout: float | None) -> None:
-    await answer(timeout=timeout)
+async def _confirm(settle: Callable[..., Confirmation], timeout: float | None) -> None:
+    await settle(timeout=timeout)
 
 
 class BlockingConsumer:
-    """The messages of one queue, as an iterator. Several threads may share it.
+    """An iterator over the messages of one queue. Several threads may share it.
 
-    One that the program drops, for instance by leaving its loop, closes by itself.
+    It closes itself when the program drops it, for instance by leaving its loop.
     """
 
     def __init__(self, loop: LoopThread, consumer: Consumer, broker: object) -> None:
         self._loop = loop
         self._consumer = consumer
-        self._broker = broker  # a broker that nothing refers to closes
+        self._broker = broker  # Keeps the broker alive: an unreferenced broker closes itself.
         self._messages: _Arrivals = new_handover()
         self._is_stopped = False
-        # These do not know this object, so that nothing keeps it once the program has dropped it.
-        loop.start(partial(_receive, consumer, self._messages), partial(_tell_end, self._messages))
+        # These callbacks hold no reference to this object, so an abandoned consumer can be collected.
+        loop.start(partial(_receive, consumer, self._messages), partial(_signal_end, self._messages))
         finalize(self, _abandon, loop, consumer).atexit = False
 
     def __repr__(self) -> str:
@@ -115,7 +126,16 @@ class BlockingConsumer:
         return message
 
     def receive(self, timeout: float | None = None) -> BlockingMessage | None:
-        """Return the next message, or None if none arrives in time. The rest is as for `Consumer.receive`."""
+        """Return the next message, or None if none arrives in time.
+
+        Args:
+            timeout: Seconds to wait. Default: the broker's timeout. With 0, only a prefetched message is returned.
+
+        Raises:
+            UnavailableError: No message arrived and the cluster is unreachable, so the queue may not be empty.
+            ClosedError: The consumer is stopped or closed.
+            BrokerError: The consumer cannot continue, for instance because its queue was deleted.
+        """
         subscription = self._consumer.subscription
         timeout_s = subscription.timeout if timeout is None else check_timeout(timeout)
         try:
@@ -127,7 +147,7 @@ class BlockingConsumer:
         return message
 
     def _take(self, ends_s: float) -> BlockingMessage | None:
-        """Return the next message; None: none came by this time. Raise StopIteration after the end."""
+        """Return the next message, or None at the deadline. Raise StopIteration once the consumer has ended."""
         self._loop.check()
         while not self._is_stopped:
             wait_s = WAKE_S
@@ -144,7 +164,7 @@ class BlockingConsumer:
                 if not (message.is_lost or self._is_stopped):
                     return BlockingMessage(self._loop, message, self)
                 continue
-            self._messages.put(message)  # for other threads
+            self._messages.put(message)  # Other threads must see the end too.
             if message is None:
                 break
             raise message
@@ -157,20 +177,21 @@ class BlockingConsumer:
         workers: int = 1,
         on_error: Callable[[BlockingMessage, Exception], object] | None = None,
     ) -> None:
-        """Call `handle` with each message, until `stop`, `close` or Ctrl-C. The consumer is closed afterwards.
+        """Call `handle` with each message until `stop`, `close` or Ctrl-C, and then close the consumer.
 
-        A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has a
-        growing delay, so that the message does not block its queue. At the end each thread finishes its message.
+        A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has an
+        exponential backoff, so that the message does not block its queue. On shutdown, each thread finishes its
+        message.
 
         Args:
-            handle: A plain function.
-            workers: How many threads handle messages.
-            on_error: Called with the message and the exception when `handle` raises; the run goes on. It may ack, nack
-                or reject the message itself. Without it, the exception ends the run.
+            handle: A plain function that takes the message.
+            workers: The number of threads that handle messages.
+            on_error: Called with the message and the exception when `handle` raises, after which the run continues. It
+                may ack, nack or reject the message itself. Without it, the exception ends the run.
 
         Raises:
-            TypeError: a function is `async def`, or returned a coroutine or a generator, whose code has not run.
-            BrokerError: the consumer cannot go on, for instance because its queue was deleted.
+            TypeError: A function is `async def`, or returned a coroutine or a generator, whose code has not run.
+            BrokerError: The consumer cannot continue, for instance because its queue was deleted.
         """
         check_workers(workers)
         handlers.check_functions(handle, on_error, is_async=False)
@@ -195,13 +216,13 @@ class BlockingConsumer:
         on_error: Callable[[BlockingMessage, Exception], object] | None,
     ) -> None:
         for message in self:
-            # A failure stops the consumer before its message returns, so that no thread here gets that again.
+            # A failure stops the consumer before the nack, so that no other thread here receives the message again.
             handlers.handle_blocking(message, handle, on_error, before_last_nack=self.stop)
 
     def stop(self) -> None:
-        """End iteration and `run` once the messages in work are done. Their acks still count; `close` ends the rest.
+        """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`.
 
-        Any thread and any signal handler may call this.
+        This is safe to call from any thread or signal handler.
         """
         self._is_stopped = True
         self._messages.put(None)  # wakes the threads that wait for a message
@@ -209,18 +230,22 @@ class BlockingConsumer:
             self._loop.call(self._consumer.stop)
 
     def set_prefetch(self, prefetch: int) -> None:
-        """Change how many messages may be here and not answered yet, as `Consumer.set_prefetch` does."""
-        check_prefetch(prefetch, least=0)  # here, because an error in the loop's thread reaches no caller
+        """Change the maximum number of unacked messages. More may already be in flight.
+
+        Args:
+            prefetch: From 0 to 10,000. With 0, no further messages are requested.
+        """
+        check_prefetch(prefetch, least=0)  # Checked here, because an error in the loop's thread reaches no caller.
         self._loop.call(partial(self._consumer.set_prefetch, prefetch))
 
     def close(self) -> None:
-        """Send all answers and end. Members return unanswered messages to their queue, and not as failed."""
+        """Send pending acks and close. Unacked messages are requeued without counting as failed attempts."""
         self._is_stopped = True
         with suppress(Empty):  # another thread may take the last one
             while not self._messages.empty():
                 self._messages.get(timeout=0)
         self._messages.put(None)
-        with suppress(ClosedError):  # it has ended with its broker, or belongs to the parent process
+        with suppress(ClosedError):  # It was closed with its broker, or belongs to the parent process.
             self._loop.run(self._consumer.close)
 
     def __enter__(self) -> "BlockingConsumer":
@@ -236,7 +261,7 @@ async def _receive(consumer: Consumer, messages: _Arrivals) -> None:
         messages.put(message)
 
 
-def _tell_end(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:
+def _signal_end(messages: _Arrivals, receiving: "asyncio.Task[None]") -> None:
     messages.put(None if receiving.cancelled() else receiving.exception())
 
 

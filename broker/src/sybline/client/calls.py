@@ -1,4 +1,4 @@
-"""Calls under way for channels that are not of the gRPC library: what the client uses of the calls of `grpc.aio`."""
+"""Base classes for channels that do not use the gRPC library: the subset of `grpc.aio` that the client needs."""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -11,16 +11,16 @@ import grpc
 
 
 class Call(ABC):
-    """A stream in both directions. After its end, `read` tells how it ended."""
+    """A bidirectional stream. Once it has ended, `read` reports its status."""
 
     def __init__(self, serialize: Callable[[Any], bytes], parse: Callable[[bytes], Any]) -> None:
         self._serialize = serialize
         self._parse = parse
         self._messages: deque[bytes] = deque()
-        self._news = asyncio.Event()
-        self.headers = grpc.aio.Metadata()  # before the first answer
-        self.trailers = grpc.aio.Metadata()  # after the last one
-        self.code: grpc.StatusCode | None = None  # None: it goes on
+        self._changed = asyncio.Event()
+        self.headers = grpc.aio.Metadata()  # Sent before the first response.
+        self.trailers = grpc.aio.Metadata()  # Sent after the last response.
+        self.code: grpc.StatusCode | None = None  # None while the call is active.
         self._text = ""
 
     async def read(self) -> Any:
@@ -34,8 +34,8 @@ class Call(ABC):
                 return grpc.aio.EOF
             if self.code is not None:
                 raise grpc.aio.AioRpcError(self.code, self.headers, self.trailers, details=self._text)
-            self._news.clear()
-            await self._news.wait()
+            self._changed.clear()
+            await self._changed.wait()
         return self._parse(self._messages.popleft())
 
     async def write(self, message: Any) -> None:
@@ -47,7 +47,7 @@ class Call(ABC):
         await self._send(self._serialize(message))
 
     async def done_writing(self) -> None:
-        """Tell the member that no further message comes."""
+        """Half-close the stream: no further request follows."""
         await self._send(None)
 
     @abstractmethod
@@ -63,57 +63,57 @@ class Call(ABC):
 
     @abstractmethod
     def cancel(self) -> None:
-        """Give the call up."""
+        """Cancel the call."""
 
     async def initial_metadata(self) -> grpc.aio.Metadata:
-        """Return what the member sent before its first message."""
+        """Return the response headers."""
         return self.headers
 
     def take(self, message: bytes) -> None:
-        """Keep a message for `read`."""
+        """Buffer a received message for `read`."""
         self._messages.append(message)
-        self._news.set()
+        self._changed.set()
 
     def end(self, code: grpc.StatusCode, text: str = "") -> None:
         """End the call, unless it has ended."""
         if self.code is None:
             self.code, self._text = code, text
-            self._news.set()
+            self._changed.set()
 
 
 class UnaryCall:
-    """A call with one request. Await it for the answer."""
+    """A call with one request. Await it for the response."""
 
     def __init__(self, call: Call, request: Any, timeout_s: float | None) -> None:
         self._call = call
-        self._answer = asyncio.create_task(self._ask(request, timeout_s))
+        self._response = asyncio.create_task(self._exchange(request, timeout_s))
 
-    async def _ask(self, request: Any, timeout_s: float | None) -> Any:
+    async def _exchange(self, request: Any, timeout_s: float | None) -> Any:
         try:
             async with asyncio.timeout(timeout_s):
                 with suppress(asyncio.InvalidStateError):
                     await self._call.write(request)
                     await self._call.done_writing()
-                answer = await self._call.read()
-                if answer is not grpc.aio.EOF:
+                response = await self._call.read()
+                if response is not grpc.aio.EOF:
                     await self._call.read()
-                return answer
+                return response
         except TimeoutError:
-            self._call.end(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time")
+            self._call.end(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time")
             return await self._call.read()
         finally:
             self._call.cancel()
 
     def __await__(self) -> Generator[Any, None, Any]:
-        return self._answer.__await__()
+        return self._response.__await__()
 
     def initial_metadata(self) -> Awaitable[grpc.aio.Metadata]:
-        """Return what the member sent before its answer."""
+        """Return the response headers."""
         return self._call.initial_metadata()
 
 
 class Channel(ABC):
-    """The way to one member. The generated stubs take it as one of `grpc.aio`."""
+    """A channel to one member. The generated stubs accept it in place of a `grpc.aio` channel."""
 
     @abstractmethod
     def open_call(
@@ -133,7 +133,7 @@ class Channel(ABC):
     def unary_unary(
         self, path: str, request_serializer: Any = None, response_deserializer: Any = None, **_: object
     ) -> Callable[..., UnaryCall]:
-        """Return a function that makes a call with one request and one answer."""
+        """Return a function that makes a unary call."""
 
         def call(
             request: Any, *, metadata: tuple[tuple[str, str], ...] = (), timeout: float | None = None

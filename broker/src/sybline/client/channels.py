@@ -1,4 +1,4 @@
-"""Opens the channel to a member: by the gRPC library, or by `http2.py` where that library cannot work."""
+"""Opens a channel to a member, with the gRPC library or, where that cannot work, with `http2.py`."""
 
 import gc
 import os
@@ -12,13 +12,13 @@ from sybline import limits
 from sybline.client import forks, green
 from sybline.client.access import Access
 
-_HEAP_BYTES: Final = 4 * limits.MIB  # more than a frame has
+_HEAP_BYTES: Final = 4 * limits.MIB  # Larger than any frame.
 _THIS_MACHINE: Final = ("localhost:", "127.", "[::1]:")  # never reached through a proxy
 # A lost node closes no connection. Without pings, calls to it would fail for a quarter of an hour.
 KEEPALIVE: Final = (
     ("grpc.keepalive_time_ms", limits.CLIENT_PING_MS_MIN),
-    ("grpc.keepalive_timeout_ms", 5_000),  # in which the system must acknowledge what was sent
-    ("grpc.http2.ping_timeout_ms", 5_000),  # in which the member must answer a ping
+    ("grpc.keepalive_timeout_ms", 5_000),  # For the peer's TCP stack to acknowledge sent data.
+    ("grpc.http2.ping_timeout_ms", 5_000),  # For the member to respond to a ping.
     ("grpc.http2.max_pings_without_data", 0),  # no limit: a consumer may wait for its next message for long
 )
 _OPTIONS: Final = (
@@ -35,10 +35,10 @@ _uses_grpc = _parent_used_grpc = False
 
 @forks.on_fork
 def _leave_grpc_alone() -> None:
-    """Leave the gRPC library alone from now on, if the parent process used it.
+    """Stop using the gRPC library in a forked child if the parent process used it.
 
-    Its calls hang in this process, and it may end the process when what the parent had open is cleaned up. So that
-    stays for ever: nothing frees a list that refers to itself, once it is frozen.
+    Its calls hang in the child, and cleaning up the parent's channels may abort the process. So they are leaked on
+    purpose: a frozen list that refers to itself is never freed.
     """
     global _parent_used_grpc
     _parent_used_grpc = _uses_grpc
@@ -56,7 +56,7 @@ def open_channel(address: str, access: Access) -> Any:
         from sybline.client.http2 import Http2Channel
 
         return Http2Channel(address, access)
-    # Its own provision for forks does not cover asyncio, and ends some children.
+    # gRPC's own fork support does not cover asyncio, and aborts some children.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _uses_grpc = True
     _keep_frames_in_heap()
@@ -65,10 +65,10 @@ def open_channel(address: str, access: Access) -> Any:
 
 @cache  # once in a process: a second buffer would come from the heap, and stay there
 def _keep_frames_in_heap() -> None:
-    """Let glibc use the memory of one frame for the next, which brings a tenth more large messages a second.
+    """Make glibc reuse the memory of one frame for the next, which raises the throughput of large messages by 10 %.
 
-    It returns free memory to the system beyond twice the largest buffer that the program has freed, and a frame is in
-    memory twice. So without this buffer, whose pages are never touched, each frame would need new pages.
+    glibc returns free memory to the system once it exceeds twice the largest buffer freed so far, and a frame is in
+    memory twice. Without this buffer, whose pages are never touched, each frame would need new pages.
     """
     bytes(_HEAP_BYTES)
 
@@ -77,7 +77,7 @@ def _open_grpc_channel(address: str, access: Access) -> grpc.aio.Channel:
     tls = access.tls
     options: list[tuple[str, int | str]] = [
         *_OPTIONS,
-        ("grpc.min_reconnect_backoff_ms", round(access.connect_s * 1000)),  # also the time-out of an attempt
+        ("grpc.min_reconnect_backoff_ms", round(access.connect_s * 1000)),  # This is also the connect timeout.
         ("grpc.enable_http_proxy", int(access.uses_proxy and not address.startswith(_THIS_MACHINE))),
     ]
     if tls is None:

@@ -1,4 +1,4 @@
-"""Which member a client talks to, and its session there. Any member serves everything, so one is enough at a time."""
+"""The client's session and its failover between members. Any member serves every call, so one is used at a time."""
 
 import asyncio
 import base64
@@ -28,38 +28,38 @@ from sybline.v1 import accounts_pb2, accounts_pb2_grpc, admin_pb2_grpc, mq_pb2, 
 
 T = TypeVar("T")
 Metadata = tuple[tuple[str, str], ...]
-OpenChannel = Callable[[str, Access], Any]  # to the member at an address, with the interface of grpc.aio.Channel
-PAUSE_S: Final = (0.05, 1.0)  # after the first failure in a row, and at most
+OpenChannel = Callable[[str, Access], Any]  # Takes an address, and returns a channel like grpc.aio.Channel.
+PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
 PROBE_S: Final = 5.0
 PATIENCE_S: Final = 60.0
-NO_SESSION: Final = "UNAUTHENTICATED"  # the reason of a member that does not know the session, or not any more
-IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # in the metadata: a message with the same key is stored once
-# In the metadata of a login: the members keep this session in their log, also if they keep the others in Redis.
+NO_SESSION: Final = "UNAUTHENTICATED"  # The reason for an unknown or expired session.
+IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # Metadata key: publishes with the same value are deduplicated.
+# Login metadata: keep this session in the Raft log, even if the cluster keeps the others in Redis.
 _IN_LOG: Final = ("syb-session-in-log", "true")
-REPEATED: Final = ("syb-repeated", "true")  # GetMessages begins with the messages that the session leases already
+REPEATED: Final = ("syb-repeated", "true")  # Marks a retry: GetMessages first returns what the session already leases.
 _CALL_S_MIN: Final = 0.001
-_GRACE_S: Final = 0.1  # after a deadline, so that the attempt under way fails first, with its own reason
-_SESSION_KEYS: Final = ("username", "syb-token")  # in the headers of the answer to a login
+_GRACE_S: Final = 0.1  # Added to a deadline, so that the attempt in flight fails first, with its own reason.
+_SESSION_KEYS: Final = ("username", "syb-token")  # In the response headers of a login.
 
 
 class SessionChannel(NamedTuple):
-    """A channel to a member, and the metadata that shows the session there."""
+    """A channel to a member, and the metadata that authenticates the session."""
 
     channel: grpc.aio.Channel
     metadata: Metadata
 
 
 class _Deadline(NamedTuple):
-    """The limits of one call, on the clock of the loop."""
+    """The time limits of one call, on the loop's clock."""
 
-    retry_until_s: float  # no further round of attempts begins after this
-    ends_s: float  # the attempt under way is cut off at this
+    retry_until_s: float  # No further round of attempts starts after this.
+    ends_s: float  # The attempt in flight is cancelled at this time.
 
 
 class Connection:
-    """The way to the cluster. Calls are those of the original API and of sybline.v1.Admin."""
+    """A connection to the cluster for unary calls, with login, retries and failover."""
 
     def __init__(
         self,
@@ -71,10 +71,15 @@ class Connection:
         open_channel: OpenChannel | None = None,
         is_monitored: bool = False,
     ) -> None:
-        """`patience_s`: how long to look for a member that serves; each is tried at least once. `call_s`: the longest
-        time of one call. `is_in_order`: begin with the first address, otherwise with any, so that clients spread.
-        `open_channel`: None for channels of the gRPC library. `is_monitored`: probe the cluster in the background, and
-        log outages.
+        """Prepare the connection. No I/O happens before the first call.
+
+        Args:
+            access: The members and the credentials.
+            patience_s: Seconds to keep retrying while no member is available. Each member is tried at least once.
+            call_s: The timeout of one attempt.
+            is_in_order: Start with the first address. By default a random one is used, so that clients spread out.
+            open_channel: Opens a channel to a member. Default: the gRPC library.
+            is_monitored: Probe the cluster in the background, and log outages.
         """
         self._access = access
         self._addresses = access.addresses
@@ -83,12 +88,12 @@ class Connection:
         self._open_channel = open_channel or channels.open_channel
         self._at = 0 if is_in_order else random.randrange(len(self._addresses))
         self._members: dict[str, _Member] = {}
-        self._metadata: Metadata | None = None  # shows the session
-        self._last_session: Metadata = ()  # the headers of the answer to the last login
+        self._metadata: Metadata | None = None  # Authenticates the session.
+        self._last_session: Metadata = ()  # The response headers of the last login.
         self._logging_in = asyncio.Lock()
-        self._loop: asyncio.AbstractEventLoop | None = None  # the first one that used this
-        self._thread = 0  # in which it runs
-        self._process = 0  # that has this thread
+        self._loop: asyncio.AbstractEventLoop | None = None  # The loop that first used this connection.
+        self._thread = 0  # The loop's thread.
+        self._process = 0  # That thread's process.
         self.is_closed = False
         self._is_monitored = is_monitored
         self.status = Status(is_logged=is_monitored)
@@ -98,7 +103,8 @@ class Connection:
     async def close(self, timeout_s: float = LOG_OUT_S) -> None:
         """Log out and close. Streams and calls that still use the connection fail with `ClosedError`."""
         metadata, self._metadata = self._metadata, None
-        may_log_out = metadata and self.has_own_session and not self.status.is_failing  # it would only add a wait
+        # During an outage, a logout would only add a wait.
+        may_log_out = metadata and self.has_own_session and not self.status.is_failing
         logging_out = self._member().method("LogOut") if may_log_out else None
         self.is_closed = True
         try:
@@ -111,10 +117,10 @@ class Connection:
                 await self._members.popitem()[1].channel.close()
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Return the event loop. Raise RuntimeError in another one than the first: gRPC would never answer there."""
+        """Return the event loop. Raise RuntimeError in any loop but the first, where gRPC would never respond."""
         loop = self._loop
         if loop is not None and self._thread == get_ident() and self._process == forks.process and loop.is_running():
-            return loop  # a thread runs one loop at a time; to ask for it takes a system call before Python 3.12
+            return loop  # A thread runs one loop at a time, and looking it up takes a system call before Python 3.12.
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop, self._thread, self._process = loop, get_ident(), forks.check()
@@ -127,21 +133,21 @@ class Connection:
 
     @property
     def own_loop(self) -> asyncio.AbstractEventLoop | None:
-        """Return the event loop that has used this, or None. Any thread may ask."""
+        """The event loop that has used this connection, or None. Thread-safe."""
         return self._loop
 
     @property
     def is_inherited(self) -> bool:
-        """Return whether a process that forked this one has used the connection."""
+        """Whether the connection was inherited from a parent process that had used it."""
         return self._process not in (0, forks.check())
 
     def check_process(self) -> None:
-        """Raise RuntimeError if a process that forked this one has used the connection."""
+        """Raise RuntimeError if the connection was inherited from a parent process."""
         if self.is_inherited:
             raise RuntimeError("this broker belongs to another event loop, in the parent process: connect again here")
 
     async def session(self, timeout_s: float | None = None) -> SessionChannel:
-        """Return a channel to a member, and the metadata that shows the session. Log in if there is none.
+        """Return a channel to a member and the session's metadata. Log in if there is no session.
 
         `timeout_s` is as in `call`.
 
@@ -172,19 +178,19 @@ class Connection:
         timeout_s: float | None = None,
         rejection: Callable[[grpc.aio.AioRpcError], BrokerError | None] = lambda _: None,
     ) -> Any:
-        """Make a call that may be repeated, until it succeeds.
+        """Make an idempotent call, and retry it until it succeeds.
 
         Args:
             method: A method of the original API or of Admin, or `Service.Method`.
             request: Its request.
-            more: Metadata besides that of the session.
-            at: The address of a certain member.
-            timeout_s: Seconds for the whole call, with its login and all attempts. 0: try each member once. None:
-                begin attempts for `patience_s`, and give each of them `call_s`.
+            more: Metadata in addition to the session's.
+            at: The address of a specific member.
+            timeout_s: Seconds for the whole call, including login and retries. With 0, each member is tried once. With
+                None, attempts start for `patience_s`, and each has the timeout `call_s`.
             rejection: Returns the exception for an error that must not be retried, or None.
 
         Raises:
-            BrokerError: it was rejected, or no member carried it out in time.
+            BrokerError: The call was rejected, or no member completed it in time.
         """
         deadline = self._deadline(timeout_s)
         may_be_done = False
@@ -194,7 +200,7 @@ class Connection:
             session = await self._session(deadline)
             try:
                 async with asyncio.timeout_at(deadline.ends_s + _GRACE_S):
-                    answer = await self.ask(method, request, more=more, at=at, ends_s=deadline.ends_s)
+                    response = await self.ask(method, request, more=more, at=at, ends_s=deadline.ends_s)
             except TimeoutError:  # the loop was blocked, or the call waits for another task's login
                 may_be_done = True
                 self.move_on(session.channel)
@@ -206,7 +212,7 @@ class Connection:
                 self.recover(session, error)
                 raise
             self.status.note_success()
-            return answer
+            return response
 
         try:
             return await self._retry(once, deadline)
@@ -232,22 +238,22 @@ class Connection:
     async def ask(
         self, method: str, request: Any, *, more: Metadata = (), ends_s: float = math.inf, at: str = ""
     ) -> Any:
-        """Make a call once. If the session has ended by then, log in again and repeat the call.
+        """Make one attempt at a call. If the session has expired, log in again and retry once.
 
         `more` and `at` are as in `call`. `ends_s`: on the clock of the loop.
 
         Raises:
-            AioRpcError: a member refused it, or there was no answer.
+            AioRpcError: The member rejected the call, or did not respond.
         """
-        shown = self._metadata
+        sent_metadata = self._metadata
         ask = self._member(at).method(method)
         try:
-            return await ask(request, metadata=(*(shown or ()), *more), timeout=self._left_s(ends_s))
+            return await ask(request, metadata=(*(sent_metadata or ()), *more), timeout=self._left_s(ends_s))
         except grpc.aio.AioRpcError as error:
             if read_reason(error) != NO_SESSION or not self.has_own_session:
                 raise
         async with self._logging_in:
-            if self._metadata is shown:  # otherwise another task has logged in again already
+            if self._metadata is sent_metadata:  # otherwise another task has logged in again already
                 await self.log_in(ends_s=ends_s)
         return await ask(request, metadata=(*(self._metadata or ()), *more), timeout=self._left_s(ends_s))
 
@@ -255,7 +261,7 @@ class Connection:
         """Use the token, or open a session with the password. It takes over the leases of the last session (S-6).
 
         Raises:
-            AioRpcError: the member refused it, or there was no answer.
+            AioRpcError: The member rejected the login, or did not respond.
         """
         access = self._access
         if access.token:
@@ -271,26 +277,26 @@ class Connection:
 
     @property
     def has_own_session(self) -> bool:
-        """Return whether there was a login here. The session of a given token belongs to its user."""
+        """Whether this connection logged in itself. The session of a given token belongs to the caller."""
         return bool(self._last_session)
 
     def forget_session(self) -> None:
-        """Do without the session from now on, because it was ended."""
+        """Drop the session, because it has been ended."""
         self._metadata, self._last_session = None, ()
 
     def show_password(self) -> None:
-        """Show the password with each call, until the next login. That takes no leader, as a login does.
+        """Send the password with each call until the next login. Unlike a login, that needs no leader.
 
-        A member knows only its first administrator then.
+        In this mode, a member knows only its bootstrap administrator.
         """
         pair = base64.b64encode(f"{self._access.user}:{self._access.password}".encode()).decode()
         self._metadata = (("authorization", f"Basic {pair}"),)
 
     def recover(self, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
-        """Choose another session or member after an error.
+        """Prepare a retry after an error, by dropping the session or failing over.
 
         Raises:
-            BrokerError: another try would fail as well.
+            BrokerError: A retry would fail too.
         """
         if error.code() is grpc.StatusCode.UNAUTHENTICATED and not self._access.token:
             if self._metadata is session.metadata:  # otherwise another task has logged in again already
@@ -302,9 +308,9 @@ class Connection:
             raise from_rpc(error) from error
 
     def move_on(self, left: grpc.aio.Channel) -> None:
-        """Use another member than that of this channel from now on, if several are known.
+        """Fail over from this channel's member to the next one, if several are known.
 
-        The session is valid on all of them. Nothing changes if another member is in use by now.
+        The session is valid on all members. Nothing changes if another member is already in use.
         """
         member = self._members.get(self._addresses[self._at])
         if member is not None and left is member.channel:
@@ -320,11 +326,11 @@ class Connection:
         return self._addresses[self._at]
 
     def address_of(self, channel: grpc.aio.Channel) -> str:
-        """Return the address to which a channel leads."""
+        """Return the address of a channel's member."""
         return next((address for address, member in self._members.items() if member.channel is channel), self.address)
 
     def keep_session(self) -> str:
-        """Return the token of the last login, and do without the session from now on, so that `close` lets it be."""
+        """Return the token of the last login and detach from the session, so that `close` does not log out."""
         token = dict(self._last_session)["syb-token"]
         self.forget_session()
         return token
@@ -337,10 +343,10 @@ class Connection:
         return _Deadline(now_s + timeout_s, now_s + (timeout_s or math.inf))
 
     async def _retry(self, work: Callable[[], Awaitable[T]], deadline: _Deadline) -> T:
-        """Repeat work that fails with errors of gRPC, until it succeeds.
+        """Retry work that fails with gRPC errors, with backoff, until it succeeds.
 
         Raises:
-            UnavailableError: it did not before the deadline.
+            UnavailableError: The deadline passed.
         """
         clock = asyncio.get_running_loop().time
         pause_s, failures = PAUSE_S[0], 0
@@ -350,14 +356,14 @@ class Connection:
             except grpc.aio.AioRpcError as error:
                 failures += 1
                 if failures % len(self._addresses) and clock() + PAUSE_S[0] < deadline.ends_s:
-                    continue  # another member may do it at once
+                    continue  # Try the next member without a pause.
                 if clock() + pause_s + PAUSE_S[0] >= deadline.retry_until_s:  # an attempt needs some time
                     raise self._unavailable(error) from error
             await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
             pause_s = min(2 * pause_s, PAUSE_S[1])
 
     def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
-        """Return the exception for a call whose time is over. `error`: of its last attempt, if it made one."""
+        """Return the exception for a call that timed out. `error` is that of its last attempt, if it made one."""
         if error is None:
             text = f"no member did it in time: {self.status.last_failure}"
             return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
@@ -367,7 +373,7 @@ class Connection:
         return UnavailableError(text, reason or error.code().name, retryable=True)
 
     def _member(self, address: str = "") -> "_Member":
-        """Return the member at an address, or the one in use. Its channel stays open: streams may use it still."""
+        """Return the member at an address, or the current one. Its channel stays open, because streams may use it."""
         if self.is_closed:
             raise ClosedError
         address = address or self.address
@@ -397,10 +403,10 @@ class Connection:
     async def open_session(
         self, credentials: mq_pb2.Credentials, *, last: Metadata = (), at: str = "", ends_s: float = math.inf
     ) -> Metadata:
-        """Log in and return the headers with user and token. `last`: those of a session to go on with (S-6).
+        """Log in and return the user and token headers. `last` has those of a session to resume (S-6).
 
         Raises:
-            AioRpcError: the member refused it, or there was no answer.
+            AioRpcError: The member rejected the login, or did not respond.
         """
         log_in = self._member(at).method("Login")
         metadata = (*last, _IN_LOG) if self._access.is_for_administration else last
@@ -414,7 +420,7 @@ class Connection:
 
 
 class _Member:
-    """A channel, and the calls that go through it."""
+    """The channel to a member, and its stubs."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.channel = channel

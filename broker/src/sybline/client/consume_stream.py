@@ -1,4 +1,7 @@
-"""The client's side of one consume stream: it sends acks, credit and keepalives, and knows which acks are stored."""
+"""The client's side of one consume stream: it sends acks, credit and keepalives, and tracks which acks are stored.
+
+Here "ack" also covers nacks and rejects, which travel the same way.
+"""
 
 import asyncio
 from collections import Counter, deque
@@ -11,39 +14,41 @@ from sybline.client.errors import AckError, UnavailableError
 from sybline.client.status import log
 from sybline.v1 import streams_pb2 as pb
 
-SILENT_KEEPALIVES_MAX: Final = 12  # in a row without a response; a message of 32 MiB on a slow link may take so long
+# Consecutive ones without a response. A 32 MiB message on a slow link may take that long.
+SILENT_KEEPALIVES_MAX: Final = 12
 
 
 class ConsumeStream:
-    """One stream: its messages, and the answers to them."""
+    """The flow control and the pending acks of one consume stream."""
 
     def __init__(
         self, queue: str, closing: asyncio.Event, prefetch: int, *, counts_bytes: bool, timeout: float
     ) -> None:
         self.queue = queue
-        self.timeout = timeout  # the broker's
+        self.timeout = timeout  # The broker's timeout.
         self._closing = closing
         self.prefetch = prefetch
-        self.granted = prefetch  # credit since the beginning
+        self.granted = prefetch  # Total credit granted so far.
         self._counts_bytes = counts_bytes
         self.answered_bytes = 0  # since the last request
-        self._answered_messages = 0
+        self._acked_messages = 0
         self.is_open = False
-        self.has_brought = False  # a message
+        self.has_brought = False  # Whether it has delivered a message.
         self.done: list[int] = []
         self.returned: list[int] = []
-        self.delays_ms: dict[int, int] = {}  # of returned messages
+        self.delays_ms: dict[int, int] = {}  # Of nacked messages.
         self.rejected: list[int] = []
         self.has_news = asyncio.Event()
-        self.is_ending = asyncio.Event()  # no further message comes
+        self.is_ending = asyncio.Event()  # Set when the member will deliver no further message.
         self.is_over = False
         self.unanswered = 0
-        self.requests = 1  # the first one has no answers
-        self.stored_requests = 0  # whose answers are stored
-        self.late: dict[int, bool] = {}  # requests of which some answer came too late, and whether all of them did
+        self.requests = 1  # The first request carries no acks.
+        self.stored_requests = 0  # Requests whose acks are stored.
+        # Requests with an ack after its lease expired, and whether all their acks were late.
+        self.late: dict[int, bool] = {}
         self._late_messages = 0
-        self._unconfirmed: deque[tuple[int, int]] = deque()  # request, and how many answers it has
-        self._has_stored = asyncio.Event()  # set whenever answers are stored, and at the end
+        self._unconfirmed: deque[tuple[int, int]] = deque()  # Request number, and how many acks it carries.
+        self._has_stored = asyncio.Event()  # Set whenever acks are stored, and at the end.
         self._keepalive: asyncio.TimerHandle | None = None
         self._is_keepalive_due = False
         self._silent_keepalives = 0
@@ -51,23 +56,23 @@ class ConsumeStream:
 
     @property
     def unsent(self) -> int:
-        """Return how many answers wait for the next request."""
+        """The number of acks that wait for the next request."""
         return len(self.done) + len(self.returned) + len(self.rejected)
 
     @property
     def unconfirmed(self) -> int:
-        """Return how many answers are not known to be stored, sent or not."""
+        """The number of acks that are not known to be stored, whether sent or not."""
         return self.unsent + sum(messages for _, messages in self._unconfirmed)
 
     @property
     def in_work(self) -> int:
-        """Return how many messages the program has not answered."""
+        """The number of messages that the program has not acked yet."""
         return self.unanswered - self.unsent
 
-    async def answer(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
-        """Send answers, with credit for as many further messages, and end the stream when it is of no more use.
+    async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
+        """Send acks, each with credit for another message, and half-close the stream once it is drained.
 
-        `pass_credit_on` is called instead when this stream brings no further messages.
+        When this stream delivers no further messages, `pass_credit_on` is called instead of granting credit.
         """
         self._schedule_keepalive(call)
         await call.write(first)
@@ -75,19 +80,19 @@ class ConsumeStream:
             await self.has_news.wait()
             self.has_news.clear()
             lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
-            self.done, self.returned, self.rejected = map(_take_repeats, lists)
+            self.done, self.returned, self.rejected = map(_take_duplicates, lists)
             self.delays_ms = {}
             if self.unsent:
                 self.has_news.set()
             is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
             messages = sum(map(len, lists))
             self.unanswered -= messages
-            self._answered_messages += messages
+            self._acked_messages += messages
             if self.is_ending.is_set():
                 pass_credit_on()
             is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unanswered)
             takes_more = not (is_last or self.is_ending.is_set())
-            credit = max(0, self.prefetch - (self.granted - self._answered_messages)) if takes_more else 0
+            credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
             if messages or credit or is_keepalive:
                 self.requests += 1
                 self.granted += credit
@@ -102,7 +107,7 @@ class ConsumeStream:
                 if delays_ms:
                     request.return_delays_ms.extend(delays_ms.get(id_, 0) for id_ in returned.ids)
                 await call.write(request)
-            if is_last and not self.unsent:  # otherwise more answers came during the write
+            if is_last and not self.unsent:  # Otherwise more acks came during the write.
                 await call.done_writing()
                 return
 
@@ -111,7 +116,7 @@ class ConsumeStream:
 
     def _keep_alive(self, call: Any) -> None:
         if self._responds_to_keepalives and self._silent_keepalives >= SILENT_KEEPALIVES_MAX:
-            call.cancel()  # the member behind a proxy is gone: the proxy itself still answers HTTP/2 pings
+            call.cancel()  # The member behind a proxy is gone, while the proxy still responds to HTTP/2 pings.
             return
         self._silent_keepalives += 1
         self._is_keepalive_due = True
@@ -119,7 +124,7 @@ class ConsumeStream:
         self._schedule_keepalive(call)
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
-        """Note which answers a member has stored. It tells only how many of them were too late."""
+        """Record which acks the member has stored. It reports how many were too late, but not which."""
         self._silent_keepalives = 0
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
@@ -136,7 +141,7 @@ class ConsumeStream:
         self._has_stored.set()
 
     def end(self) -> None:
-        """Note that the stream is over, and log what the program has lost by that."""
+        """Mark the stream as ended, and log the redeliveries that this causes."""
         self.is_over = True
         self._has_stored.set()
         if self._keepalive is not None:
@@ -147,7 +152,7 @@ class ConsumeStream:
             log.warning(text, self.queue, in_work, self.unconfirmed)
 
     async def wait_until_stored(self, request: int, timeout_s: float) -> None:
-        """Return once the answers of a request are stored.
+        """Wait until the acks of a request are stored.
 
         Raises:
             AckError: they came too late, or the stream ended first.
@@ -167,7 +172,7 @@ class ConsumeStream:
             raise _not_stored("the stream ended first", "STREAM_ENDED", is_certain=request > self.requests)
 
     async def flush(self, timeout_s: float) -> None:
-        """Wait until the answers given so far are stored, or raise as `wait_until_stored` does."""
+        """Wait until all acks so far are stored, or raise as `wait_until_stored` does."""
         if self.unconfirmed:
             await self.wait_until_stored(self.requests + 1 if self.unsent else self._unconfirmed[-1][0], timeout_s)
 
@@ -179,8 +184,8 @@ def _not_stored(why: str, reason: str, *, is_certain: bool) -> AckError:
     )
 
 
-def _take_repeats(ids: list[int]) -> list[int]:
-    """Remove and return the ids that occur again, for the next request.
+def _take_duplicates(ids: list[int]) -> list[int]:
+    """Remove and return duplicate ids, for the next request.
 
     A message whose lease has expired may come twice on one stream, and members reject a request that names it twice.
     """
@@ -192,7 +197,7 @@ def _take_repeats(ids: list[int]) -> list[int]:
 
 
 def _ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
-    """Return numbers as ranges. Messages with different delays are in different ones."""
+    """Encode message ids as ranges. Messages with different delays go into different ranges."""
     ids.sort()
     starts = [
         at

@@ -1,4 +1,4 @@
-"""The consumer of programs with asyncio."""
+"""The consumer of the asyncio API."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,33 +15,33 @@ from sybline.client.timeouts import check_timeout
 
 __all__ = ["PREFETCH_MAX", "RETURN_DELAY_S_MAX", "Consumer", "Message", "check_prefetch", "check_workers"]
 
-PREFETCH_MAX: Final = 10_000  # as members allow
-_BUSY_S_MAX: Final = 0.01  # for which buffered messages are handed out while the event loop gets no turn
+PREFETCH_MAX: Final = 10_000  # The members' limit.
+_BUSY_S_MAX: Final = 0.01  # The longest time to hand out buffered messages without yielding to the event loop.
 
 
 def check_prefetch(prefetch: int, *, least: int) -> None:
-    """Raise ValueError unless members take this number of messages without an answer."""
+    """Raise ValueError if the prefetch is out of range."""
     if not least <= prefetch <= PREFETCH_MAX:
         raise ValueError(f"prefetch must be from {least} to {PREFETCH_MAX}, not {prefetch}")
 
 
 def check_workers(workers: int) -> None:
-    """Raise ValueError unless so many messages can be handled at a time."""
+    """Raise ValueError if the number of workers is out of range."""
     if not 1 <= workers <= PREFETCH_MAX:
         raise ValueError(f"workers must be from 1 to {PREFETCH_MAX}, not {workers}")
 
 
 class Consumer:
-    """The messages of one queue, as an asynchronous iterator. Several consumers share the queue.
+    """An asynchronous iterator over the messages of one queue. Several consumers can share a queue.
 
-    One that the program drops, for instance by leaving its loop, closes by itself.
+    It closes itself when the program drops it, for instance by leaving its loop.
     """
 
     def __init__(self, subscription: Subscription, broker: object) -> None:
         self.subscription = subscription
-        self._broker = broker  # a broker that nothing refers to closes
+        self._broker = broker  # Keeps the broker alive: an unreferenced broker closes itself.
         self._yield_at_s = 0.0
-        self._reports_lack = True  # a blocking consumer reads ahead, and reports by itself when its program waits
+        self._reports_lack = True  # A blocking consumer reads ahead, and reports starvation itself.
         finalize(self, subscription.abandon).atexit = False
 
     def __repr__(self) -> str:
@@ -53,7 +53,7 @@ class Consumer:
     async def __anext__(self) -> Message:
         subscription = self.subscription
         if monotonic() >= self._yield_at_s and subscription.messages:
-            await subscription.send_answers()  # a handler without an await would hold them back otherwise
+            await subscription.send_answers()  # Otherwise a handler without an await would hold the acks back.
             self._yield_at_s = monotonic() + _BUSY_S_MAX
         while True:
             while subscription.messages:
@@ -71,12 +71,12 @@ class Consumer:
         """Return the next message, or None if none arrives in time.
 
         Args:
-            timeout: Seconds to wait. Default: the broker's timeout. 0 returns only a message that is prefetched.
+            timeout: Seconds to wait. Default: the broker's timeout. With 0, only a prefetched message is returned.
 
         Raises:
-            UnavailableError: none arrived, and the cluster is unreachable, so the queue may not be empty.
-            ClosedError: the consumer is stopped or closed.
-            BrokerError: the consumer cannot go on, for instance because its queue was deleted.
+            UnavailableError: No message arrived and the cluster is unreachable, so the queue may not be empty.
+            ClosedError: The consumer is stopped or closed.
+            BrokerError: The consumer cannot continue, for instance because its queue was deleted.
         """
         subscription = self.subscription
         timeout_s = subscription.timeout if timeout is None else check_timeout(timeout)
@@ -99,21 +99,22 @@ class Consumer:
         workers: int = 1,
         on_error: Callable[[Message, Exception], object] | None = None,
     ) -> None:
-        """Call `handle` with each message, until `stop`, `close` or a cancellation. The consumer is closed afterwards.
+        """Call `handle` with each message until `stop`, `close` or cancellation, and then close the consumer.
 
-        A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has a
-        growing delay, so that the message does not block its queue.
+        A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has an
+        exponential backoff, so that the message does not block its queue.
 
         Args:
-            handle: A function or an `async def` function.
-            workers: How many messages are handled at a time.
-            on_error: Called with the message and the exception when `handle` raises; the run goes on. It may be `async
-                def`, and may ack, nack or reject the message itself. Without it, the exception ends the run. The
-                messages of other workers are requeued then, as at a cancellation, and not as failed.
+            handle: A plain or `async def` function that takes the message.
+            workers: The number of messages to handle concurrently.
+            on_error: Called with the message and the exception when `handle` raises, after which the run continues. It
+                may be `async def`, and may ack, nack or reject the message itself. Without it, the exception ends the
+                run. As on cancellation, the other workers' messages are then requeued without counting as failed
+                attempts.
 
         Raises:
-            TypeError: a function returned a coroutine or a generator, whose code has not run.
-            BrokerError: the consumer cannot go on, for instance because its queue was deleted.
+            TypeError: A function returned a coroutine or a generator, whose code has not run.
+            BrokerError: The consumer cannot continue, for instance because its queue was deleted.
         """
         check_workers(workers)
         handlers.check_functions(handle, on_error, is_async=True)
@@ -134,19 +135,20 @@ class Consumer:
             await handlers.handle_async(message, handle, on_error)
 
     def stop(self) -> None:
-        """End iteration and `run` once the messages in work are done. Their acks still count; `close` ends the rest."""
+        """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`."""
         self.subscription.stop()
 
     def set_prefetch(self, prefetch: int) -> None:
-        """Change how many messages may be here and not answered yet. Members may have sent more already.
+        """Change the maximum number of unacked messages. More may already be in flight.
 
-        0: no further ones are asked for.
+        Args:
+            prefetch: From 0 to 10,000. With 0, no further messages are requested.
         """
         check_prefetch(prefetch, least=0)
         self.subscription.set_prefetch(prefetch)
 
     async def close(self) -> None:
-        """Send all answers and end. Members return unanswered messages to their queue, and not as failed."""
+        """Send pending acks and close. Unacked messages are requeued without counting as failed attempts."""
         await self.subscription.close()
 
     async def __aenter__(self) -> "Consumer":

@@ -1,4 +1,4 @@
-"""The facts that a delivery has about a message, besides its body."""
+"""The metadata of a delivered message."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -10,26 +10,39 @@ from sybline.v1 import streams_pb2 as pb
 
 
 class DeadLetter(NamedTuple):
-    """Why a message is in a dead-letter queue."""
+    """Why a message is in a dead-letter queue.
 
-    queue: str  # where it came from
-    reason: str  # delivery_limit, or discarded: a consumer rejected it
-    failures: int  # failed attempts there
-    first_failed_at: datetime | None  # None: no attempt failed
-    last_failed_at: datetime | None  # when it failed or was rejected last
+    Attributes:
+        queue: The source queue.
+        reason: `delivery_limit` if it reached `max_attempts`, or `discarded` if a consumer rejected it.
+        failures: The number of failed attempts in the source queue.
+        first_failed_at: When the first attempt failed, or None if none did.
+        last_failed_at: When it last failed or was rejected.
+    """
+
+    queue: str
+    reason: str
+    failures: int
+    first_failed_at: datetime | None
+    last_failed_at: datetime | None
 
 
-# Headers, failed attempts, deliveries, time of publishing in ms, facts of a dead letter. A plain tuple, because each
-# message may have one of its own.
+# Headers, failed attempts, deliveries, publish time in ms, and dead-letter info. This is a plain tuple for speed,
+# because each message may have its own.
 Facts: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None]
 
 
 class Delivered(MessageAliases):
-    """A message that was delivered, as far as a program only reads it."""
+    """The read-only part of a delivered message.
+
+    Attributes:
+        id: Identifies the message in its queue, also across redeliveries.
+        body: The bytes that were published.
+    """
 
     __slots__ = ("_facts", "body", "id")
 
-    id: int  # names the message in its queue, also when it is delivered again
+    id: int
     body: bytes
     _facts: Facts
 
@@ -39,32 +52,32 @@ class Delivered(MessageAliases):
 
     @property
     def headers(self) -> Headers:
-        """Return the headers that the message was published with."""
+        """The headers that the message was published with."""
         return self._facts[0]
 
     @property
     def failures(self) -> int:
-        """Return how many attempts failed so far."""
+        """The number of failed attempts so far."""
         return self._facts[1]
 
     @property
     def deliveries(self) -> int:
-        """Return how often the message was delivered, this time included."""
+        """How often the message has been delivered, including this delivery."""
         return self._facts[2]
 
     @property
     def published_at(self) -> datetime:
-        """Return when the message was published, by the clock of the member that delivered it."""
+        """When the message was published, by the clock of the member that delivered it."""
         return time_of(self._facts[3])
 
     @property
     def dead_letter(self) -> DeadLetter | None:
-        """Return why the message is in a dead-letter queue; None: it is in another one, or was published there."""
+        """Why the message was dead-lettered, or None if it was not."""
         return self._facts[4]
 
 
 def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, Facts]]:
-    """Yield the rows of a response: id of the first message, messages, bytes of each, and their facts."""
+    """Yield the rows of a response: first message id, number of messages, size of each, and their metadata."""
     ids = response.ids
     none = [0] * len(ids)
     sets = [decode_headers(headers) for headers in response.headers] or [NO_HEADERS]
@@ -88,5 +101,5 @@ def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | None:
 
 
 def time_of(at_ms: int) -> datetime:
-    """Return milliseconds since 1970 as a time."""
+    """Convert a Unix time in milliseconds to a datetime."""
     return datetime.fromtimestamp(at_ms / 1000, UTC)

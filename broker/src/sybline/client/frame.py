@@ -1,4 +1,4 @@
-"""A frame: the messages that travel in one request of a publish stream, and the callers that wait for them."""
+"""A frame: the batch of messages in one request of a publish stream, and the callers that await their confirms."""
 
 import asyncio
 import math
@@ -16,7 +16,7 @@ _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 
 
 class Frame:
-    """Messages that travel together."""
+    """A batch of messages that is sent as one request."""
 
     __slots__ = (
         "bodies",
@@ -33,9 +33,9 @@ class Frame:
     )
 
     def __init__(self) -> None:
-        self.sequence = 0  # of the first message, once the frame leaves
-        self.is_done = False  # each message has its outcome, if only a timeout
-        self.deadline_s = math.inf  # of the messages for which no caller waits
+        self.sequence = 0  # The sequence number of the first message, once the frame is sent.
+        self.is_done = False  # Every message has an outcome, which may be a timeout.
+        self.deadline_s = math.inf  # Applies to the messages that no caller awaits.
         self.waiting: list[tuple[int, asyncio.Future[None], float]] = []  # index in the frame, outcome, deadline
         self._clear()
 
@@ -43,9 +43,9 @@ class Frame:
         self.size = 0
         self.bodies: list[bytes] = []
         self.runs: list[tuple[int, int, int]] = []  # first message, number of the key, number of the headers
-        self.key: str | None = None  # of the last message if that has no headers: the next one often has the same
+        self.key: str | None = None  # The last message's key, if it has no headers. This enables the fast path.
         self.keys: dict[str, int] = {}
-        self.headers: list[EncodedHeaders] = []  # each set once; the number 0 stands for none
+        self.headers: list[EncodedHeaders] = []  # Each distinct set once. The number 0 means no headers.
         self.header_numbers: dict[object, int] = {}  # by the items of the set
 
     @property
@@ -72,7 +72,7 @@ class Frame:
         return number
 
     def request(self, producer: bytes) -> bytes:
-        """Return the frame as it travels. Neighbours of one size share a row only if their whole run has that size."""
+        """Encode the frame. Adjacent messages share a row only if their whole run has the same size."""
         sizes = list(map(len, self.bodies))
         counts: list[int] = []
         row_sizes: list[int] = []
@@ -105,15 +105,15 @@ class Frame:
         return _BODIES.encode(request, self.bodies)
 
     def settle(self, refusals: list[pb.PublishRefusal]) -> PublishError | None:
-        """Tell the callers that wait, and return the first error that no caller waits for."""
+        """Resolve the callers' futures, and return the first error of a message that no caller awaits."""
         self.is_done = True
         errors = {
-            place: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
+            index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
             for refusal in refusals
-            for place in range(refusal.sequence - self.sequence, refusal.sequence - self.sequence + refusal.count)
+            for index in range(refusal.sequence - self.sequence, refusal.sequence - self.sequence + refusal.count)
         }
-        for place, future, _ in self.waiting:
-            error = errors.pop(place, None) if errors else None
+        for index, future, _ in self.waiting:
+            error = errors.pop(index, None) if errors else None
             if future.done():
                 continue
             if error is None:
@@ -136,34 +136,34 @@ class Frame:
         Messages that are not sent yet are removed, so that they are certainly not stored.
         """
         expired = set()
-        for place, future, deadline_s in self.waiting:
+        for index, future, deadline_s in self.waiting:
             if deadline_s <= now_s:
-                expired.add(place)
+                expired.add(index)
                 if not future.done():
                     future.set_exception(error)
         has_lost_unawaited = self.deadline_s <= now_s and self.has_unawaited and not self.is_done
         if has_lost_unawaited:
-            expired |= set(range(len(self.bodies))) - {place for place, _, _ in self.waiting}
+            expired |= set(range(len(self.bodies))) - {index for index, _, _ in self.waiting}
         if expired and not is_sent:
             self._remove(expired)
         self.is_done = self.next_deadline_s(now_s) is None
         return has_lost_unawaited
 
     def next_deadline_s(self, now_s: float) -> float | None:
-        """Return the earliest deadline that has not passed; None: no message has time left."""
+        """Return the earliest deadline that has not passed, or None if there is none."""
         deadlines = [deadline_s for _, _, deadline_s in self.waiting if deadline_s > now_s]
         if self.has_unawaited and self.deadline_s > now_s:
             deadlines.append(self.deadline_s)
         return min(deadlines, default=None)
 
-    def _remove(self, places: Container[int]) -> None:
+    def _remove(self, indexes: Container[int]) -> None:
         bodies, runs, keys, headers = self.bodies, self.runs, list(self.keys), [None, *self.headers]
         ends = [*(start for start, _, _ in runs[1:]), len(bodies)]
         self._clear()
         moved = {}
         for (start, key_number, header_number), end in zip(runs, ends, strict=True):
-            for place in range(start, end):
-                if place not in places:
-                    moved[place] = len(self.bodies)
-                    self.add(keys[key_number], bodies[place], headers[header_number])
-        self.waiting = [(moved[place], future, ends_s) for place, future, ends_s in self.waiting if place in moved]
+            for index in range(start, end):
+                if index not in indexes:
+                    moved[index] = len(self.bodies)
+                    self.add(keys[key_number], bodies[index], headers[header_number])
+        self.waiting = [(moved[index], future, ends_s) for index, future, ends_s in self.waiting if index in moved]

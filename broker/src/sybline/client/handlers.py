@@ -7,18 +7,19 @@ from typing import Any, Final, Protocol, TypeVar
 
 from sybline.client.message import Confirmation, Message
 
-RETRY_DELAY_S: Final = (5.0, 600.0)  # after the second failure of a message, and at most; each failure doubles it
+# The backoff after a message's second failure, and its maximum. Each failure doubles it.
+RETRY_DELAY_S: Final = (5.0, 600.0)
 _DOUBLINGS_MAX: Final = 32
 
 
-class _Answerable(Protocol):
+class _Ackable(Protocol):
     @property
     def failures(self) -> int: ...
     def ack(self) -> object: ...
     def nack(self, *, delay: float = ...) -> object: ...
 
 
-M = TypeVar("M", bound=_Answerable)
+M = TypeVar("M", bound=_Ackable)
 
 
 def check_functions(handle: object, on_error: object, *, is_async: bool) -> None:
@@ -34,7 +35,7 @@ def check_functions(handle: object, on_error: object, *, is_async: bool) -> None
 
 
 def retry_delay_s(failures: int) -> float:
-    """Return the delay for a message that has just failed, after so many earlier failures.
+    """Return the backoff for a message that has just failed, given its earlier failures.
 
     Without a delay, a message that always fails would be the first one at each start of the program.
     """
@@ -50,7 +51,7 @@ def handle_blocking(
     """Handle a message in this thread. `before_last_nack` is called if an exception is about to end the run."""
     try:
         result = handle(message)
-    except Exception as error:  # noqa: BLE001 - the edge to the program's code
+    except Exception as error:  # noqa: BLE001 - the handler may raise anything
         is_handled = False
         try:
             if on_error is None:
@@ -69,12 +70,12 @@ def handle_blocking(
 async def handle_async(
     message: Message, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
 ) -> None:
-    """Handle a message in this task. After a cancellation it has no answer, so `close` requeues it."""
+    """Handle a message in this task. On cancellation it stays unacked, so `close` requeues it."""
     try:
         result = handle(message)
         if inspect.isawaitable(result):
             result = await result
-    except Exception as error:  # noqa: BLE001 - the edge to the program's code
+    except Exception as error:  # noqa: BLE001 - the handler may raise anything
         try:
             if on_error is None:
                 raise
@@ -91,7 +92,7 @@ async def handle_async(
 def _check_result(name: str, result: Any, *, is_async: bool) -> None:
     """Raise TypeError for a result that stands for work which has not been done."""
     if result is None or (is_async and isinstance(result, Confirmation | asyncio.Future)):
-        return  # an ack that was given, or a task that runs by itself
+        return  # The result of an ack, or a task that runs on its own.
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):
             result.close()  # this error replaces Python's warning

@@ -1,4 +1,4 @@
-"""Headers of messages: a mapping of names to strings or bytes for programs, and a message of the API."""
+"""Converts message headers between Python mappings and their protobuf form."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -13,7 +13,7 @@ NO_HEADERS: Final[Headers] = MappingProxyType({})
 
 
 class EncodedHeaders(NamedTuple):
-    """The headers of a message as they travel."""
+    """The headers of a message in wire format."""
 
     items: tuple[tuple[str, str | bytes], ...]
     message: pb.Headers
@@ -21,7 +21,7 @@ class EncodedHeaders(NamedTuple):
 
 
 def encode_headers(headers: Headers) -> EncodedHeaders:
-    """Return headers as they travel.
+    """Validate and encode headers.
 
     Raises:
         TypeError: a name is no string, or a value is neither a string nor bytes.
@@ -40,20 +40,20 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
             else:
                 encoded.data[name] = value
         except UnicodeEncodeError as error:
-            raise _refused(f"a header must be text: {name!a}") from error
+            raise _invalid(f"a header must be text: {name!a}") from error
         if not 0 < size <= limits.HEADER_NAME_BYTES_MAX:
-            raise _refused(f"the name of a header has 1 to {limits.HEADER_NAME_BYTES_MAX} bytes, not {size}")
+            raise _invalid(f"the name of a header has 1 to {limits.HEADER_NAME_BYTES_MAX} bytes, not {size}")
     size = encoded.ByteSize()
     if len(headers) > limits.HEADERS_MAX or size > limits.HEADERS_BYTES_MAX:
         most = f"{limits.HEADERS_MAX} headers of {limits.HEADERS_BYTES_MAX} bytes"
-        raise _refused(f"a message has {most} at most, not {len(headers)} of {size}")
+        raise _invalid(f"a message has {most} at most, not {len(headers)} of {size}")
     return EncodedHeaders(tuple(headers.items()), encoded, size)
 
 
-def _refused(text: str) -> PublishError:
+def _invalid(text: str) -> PublishError:
     return PublishError(text, "INVALID_ARGUMENT")
 
 
 def decode_headers(headers: pb.Headers) -> Headers:
-    """Return headers for programs. Messages share them, so they cannot be changed."""
+    """Return headers as a read-only mapping, because several messages may share them."""
     return MappingProxyType({**headers.texts, **headers.data})

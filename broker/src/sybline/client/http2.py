@@ -1,4 +1,4 @@
-"""gRPC over HTTP/2 in Python alone, for processes that fork, such as the workers of Celery, and for gevent.
+"""A pure-Python gRPC channel over HTTP/2, for processes that fork, such as Celery workers, and for gevent.
 
 The gRPC library has threads of its own. Its calls hang in a process that was forked from one that used it, and in one
 whose threads are greenlets.
@@ -39,11 +39,11 @@ from sybline.client.access import Access, Certificates
 from sybline.client.calls import Call, Channel
 from sybline.client.retries import NOT_CONNECTED
 
-PING_S: Final = 15.0  # members disconnect clients that ask more often than every 10 s
+PING_S: Final = 15.0  # Members disconnect clients that ping more often than every 10 s.
 PONG_S: Final = 5.0
-WINDOW_BYTES: Final = 8 * 1024 * 1024  # that a member may send before it hears from here
+WINDOW_BYTES: Final = 8 * 1024 * 1024  # The flow-control window for responses.
 _FRAME_HEADER_BYTES: Final = 9
-_GO_AWAY: Final = 7  # type of a frame
+_GO_AWAY: Final = 7  # The frame type GOAWAY.
 _PREFIX_BYTES: Final = 5  # before each message: whether it is compressed, and its size
 _STATUS_KEY: Final = "grpc-status"
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
@@ -65,7 +65,7 @@ logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines show each h
 
 
 class Http2Channel(Channel):
-    """The way to one member. Its connection opens with the first call, and again after it broke."""
+    """A channel to one member. It connects at the first call, and reconnects after a failure."""
 
     def __init__(self, address: str, access: Access) -> None:
         self.address = address
@@ -146,7 +146,7 @@ class Http2Call(Call):
     async def _begin(self, channel: Http2Channel, headers: _Headers) -> None:
         try:
             connection = await channel.connection()
-            while not await connection.wait_for_place():
+            while not await connection.wait_for_stream_slot():
                 connection = await channel.connection()
             self._id = connection.open_call(self, headers)
             self._connection = connection
@@ -169,7 +169,7 @@ class Http2Call(Call):
             raise asyncio.InvalidStateError("the call is over")
 
     def cancel(self) -> None:
-        """Give the call up."""
+        """Cancel the call."""
         if self.code is None:
             self.end(grpc.StatusCode.CANCELLED, "cancelled here")
         self._beginning.cancel()
@@ -178,7 +178,7 @@ class Http2Call(Call):
 
     # --- for the connection ---
     def take_headers(self, headers: _Headers) -> None:
-        """Keep the headers of the answer. They are also its end if it has no message."""
+        """Handle the response headers. In a trailers-only response, they also end the call."""
         values = dict(headers)
         status = values.get(":status", "")
         if _STATUS_KEY in values:
@@ -190,7 +190,7 @@ class Http2Call(Call):
             self.headers = _metadata(headers)
 
     def take_data(self, data: bytes) -> None:
-        """Keep a piece of the answer."""
+        """Handle a chunk of the response."""
         self._received += data
         while len(self._received) >= _PREFIX_BYTES:
             end = _PREFIX_BYTES + int.from_bytes(self._received[1:_PREFIX_BYTES], "big")
@@ -215,19 +215,19 @@ class _Connection(asyncio.Protocol):
         self._calls: dict[int, Http2Call] = {}
         self._connections = connections
         self._transport: asyncio.Transport
-        self._received = bytearray()  # the beginning of a frame
+        self._received = bytearray()  # An incomplete frame.
         self._room = asyncio.Event()  # set whenever more may be sent
         self._may_write = True
         self._gone = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
-        self._has_settings = False  # the peer's; they prove that it runs, and limit the calls at a time
+        self._has_settings = False  # The peer's SETTINGS prove that it is alive, and limit concurrent streams.
         self._heard = False  # whether data has arrived since the last ping
         self._inode = 0  # of the socket
         self.takes_calls = True
 
     # --- calls ---
     async def wait_for_settings(self) -> None:
-        """Return once the peer has introduced itself. The system accepts connections also for a frozen process."""
+        """Wait for the peer's SETTINGS frame. The kernel accepts connections even for a frozen process."""
         try:
             while not self._has_settings:
                 if not self.takes_calls:
@@ -238,7 +238,7 @@ class _Connection(asyncio.Protocol):
             self._transport.abort()
             raise
 
-    async def wait_for_place(self) -> bool:
+    async def wait_for_stream_slot(self) -> bool:
         """Wait until the peer allows another call, and return whether this connection still takes calls."""
         while self.takes_calls and self._h2.open_outbound_streams >= self._h2.remote_settings.max_concurrent_streams:
             self._room.clear()
@@ -246,7 +246,7 @@ class _Connection(asyncio.Protocol):
         return self.takes_calls
 
     def open_call(self, call: Http2Call, headers: _Headers) -> int:
-        """Begin a call and return its number."""
+        """Start a call and return its stream id."""
         number: int = self._h2.get_next_available_stream_id()
         self._h2.send_headers(number, headers)
         self._calls[number] = call
@@ -254,7 +254,7 @@ class _Connection(asyncio.Protocol):
         return number
 
     async def send(self, number: int, body: bytes, *, is_last: bool) -> None:
-        """Send a piece of a call, as fast as the member takes it. Return early if the call ends."""
+        """Send data on a stream, subject to flow control. Return early if the call ends."""
         rest = memoryview(body)
         while number in self._calls:
             size = min(len(rest), self._h2.local_flow_control_window(number), self._h2.max_outbound_frame_size)
@@ -269,13 +269,13 @@ class _Connection(asyncio.Protocol):
                 await self._room.wait()
 
     def reset(self, number: int) -> None:
-        """Tell the member that nothing waits for this call any more."""
+        """Cancel a call with RST_STREAM."""
         if self._calls.pop(number, None) is not None:
             with suppress(ProtocolError):
                 self._h2.reset_stream(number, ErrorCodes.CANCEL)
             self._flush()
             self._room.set()
-        self._leave_if_idle()
+        self._close_if_idle()
 
     async def close(self) -> None:
         """End the connection."""
@@ -284,7 +284,7 @@ class _Connection(asyncio.Protocol):
 
     # --- asyncio.Protocol ---
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Introduce this client."""
+        """Send the connection preface and the settings."""
         self._transport = cast("asyncio.Transport", transport)
         self._connections.add(self)
         self._inode = os.fstat(transport.get_extra_info("socket").fileno()).st_ino
@@ -318,11 +318,11 @@ class _Connection(asyncio.Protocol):
             self._flush()
 
     def pause_writing(self) -> None:
-        """Wait, because the member reads slowly."""
+        """Stop sending, because the member reads slowly."""
         self._may_write = False
 
     def resume_writing(self) -> None:
-        """Go on."""
+        """Resume sending."""
         self._may_write = True
         self._room.set()
 
@@ -365,20 +365,20 @@ class _Connection(asyncio.Protocol):
     def _end(self, number: int, code: grpc.StatusCode, text: str) -> None:
         self._calls.pop(number).end(code, text)
         self._room.set()
-        self._leave_if_idle()
+        self._close_if_idle()
 
     def _go_away(self, last: int) -> None:
-        """Take no further call: the member wants this client to connect anew. Calls under way go on.
+        """Handle GOAWAY: accept no further calls, and let those in flight finish.
 
-        The library for HTTP/2 would refuse to go on with them. So it does not hear of it.
+        The frame is hidden from h2, which would reject any further frame of these calls.
         """
         self.takes_calls = False
         self._room.set()
         for number in [number for number in self._calls if number > last]:
             self._end(number, grpc.StatusCode.UNAVAILABLE, "the member took no further call")
-        self._leave_if_idle()
+        self._close_if_idle()
 
-    def _leave_if_idle(self) -> None:
+    def _close_if_idle(self) -> None:
         if not (self.takes_calls or self._calls):
             self._transport.close()
 
@@ -388,7 +388,7 @@ class _Connection(asyncio.Protocol):
             self._transport.write(data)
 
     def _ping(self) -> None:
-        """Ask whether the member is there: a node that loses its power closes no connection."""
+        """Send a keepalive ping, because a node that loses power closes no connection."""
         if self._calls:
             self._heard = False
             self._h2.ping(bytes(8))
@@ -407,8 +407,8 @@ class _Connection(asyncio.Protocol):
     def _wait_to_ping(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(PING_S, self._ping)
 
-    def let_go(self) -> None:
-        """Give up this process's copy of the socket, which another process uses."""
+    def release_socket(self) -> None:
+        """Release this process's copy of a socket that the parent process uses."""
         socket = self._transport.get_extra_info("socket")
         with suppress(OSError), Path(os.devnull).open("rb") as nothing:
             if os.fstat(socket.fileno()).st_ino == self._inode:  # otherwise the child has reused the number
@@ -419,10 +419,10 @@ _inherited: "WeakSet[_Connection]" = WeakSet()
 
 
 @forks.on_fork
-def _let_go() -> None:
-    """Let a member see the end of the parent process, also while this child lives on."""
+def _release_inherited_sockets() -> None:
+    """Release inherited sockets, so that a member notices the parent's exit while this child lives on."""
     for connection in list(_inherited):
-        connection.let_go()
+        connection.release_socket()
     _inherited.clear()
 
 

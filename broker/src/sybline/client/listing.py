@@ -1,4 +1,4 @@
-"""Lists that come in pages, as one."""
+"""Fetches all pages of a list."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias, TypeVar
@@ -8,11 +8,11 @@ from google.protobuf.message import Message
 # Calls a method of the API, named `Service.Method`, with a request. Methods of Admin have no service before the name.
 Calling: TypeAlias = Callable[[str, Any], Awaitable[Any]]
 M = TypeVar("M", bound=Message)
-_PAGE: Final = 1_000  # as members allow
+_PAGE: Final = 1_000  # The members' limit.
 
 
 async def list_all(call: Calling, method: str, request: Any, found: M) -> M:
-    """Return the answers to all pages of a list as one, in `found`."""
+    """Fetch all pages of a list, and merge them into `found`."""
     request.page_size = _PAGE
     while True:
         page = await call(method, request)

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, which runs coroutines for threads and greenlets that block."""
+"""An event loop in its own thread, which runs coroutines for blocking callers in threads and greenlets."""
 
 import asyncio
 import queue
@@ -32,13 +32,13 @@ def new_handover() -> Handover[Any]:
 
 
 class _Work(Generic[T]):
-    """A coroutine that the loop's thread makes and runs for another thread."""
+    """A coroutine that the loop's thread creates and runs for another thread."""
 
     def __init__(
-        self, function: Callable[[], Coroutine[Any, Any, T]], tell: "Callable[[asyncio.Task[T]], object]"
+        self, function: Callable[[], Coroutine[Any, Any, T]], on_done: "Callable[[asyncio.Task[T]], object]"
     ) -> None:
         self._function = function
-        self._tell = tell  # called at the end, in the loop's thread
+        self._on_done = on_done  # called at the end, in the loop's thread
         self._task: asyncio.Task[T] | None = None
 
     def begin(self) -> None:
@@ -52,7 +52,7 @@ class _Work(Generic[T]):
     def _end(self, task: "asyncio.Task[T]") -> None:
         if not task.cancelled():
             task.exception()  # otherwise asyncio complains if an interrupted thread does not fetch it
-        self._tell(task)
+        self._on_done(task)
 
     def cancel(self) -> None:
         """Cancel the coroutine, if it began."""
@@ -66,7 +66,7 @@ class _Work(Generic[T]):
 
 
 class LoopThread:
-    """An event loop in a thread, which carries out coroutines for other threads."""
+    """An event loop in a thread, which runs coroutines for other threads."""
 
     def __init__(self) -> None:
         self._process = forks.check()
@@ -94,8 +94,8 @@ class LoopThread:
     def run(self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
         """Run a coroutine, and return its result. An interrupt, such as Ctrl-C, cancels it.
 
-        The loop's thread makes the coroutine, and tells its end by a queue. So an interrupt leaves no coroutine behind
-        that never began, and no lock that the loop needs, wherever it meets this thread.
+        The loop's thread creates the coroutine, and reports its end by a queue. So an interrupt leaves no coroutine
+        behind that never began, and holds no lock that the loop needs, wherever it hits this thread.
         """
         self.check()
         if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself
@@ -117,26 +117,26 @@ class LoopThread:
                     self._schedule(work.cancel)
 
     def start(
-        self, function: Callable[[], Coroutine[Any, Any, None]], tell: "Callable[[asyncio.Task[None]], object]"
+        self, function: Callable[[], Coroutine[Any, Any, None]], on_done: "Callable[[asyncio.Task[None]], object]"
     ) -> None:
-        """Begin a coroutine. `tell` is called at its end, in the loop's thread."""
+        """Start a coroutine. `on_done` is called in the loop's thread when it ends."""
         self.check()
-        self._schedule(self._begin, _Work(function, tell))
+        self._schedule(self._begin, _Work(function, on_done))
 
     def _begin(self, work: "_Work[Any]") -> None:
-        self._carry_out()  # first what `call` was told before, also if an interrupt kept it from waking the loop
+        self._run_pending()  # Earlier `call`s go first, even if an interrupt kept them from waking the loop.
         work.begin()
 
     def call(self, function: Callable[[], object]) -> None:
-        """Call a function soon. Many calls wake the loop once, because each change between threads takes long."""
+        """Schedule a function. Calls share one wakeup of the loop, because thread switches are slow."""
         self.check()
         self._calls.append(function)
         if not self._is_woken:
             self._is_woken = True
-            self._schedule(self._carry_out)
+            self._schedule(self._run_pending)
 
-    def _carry_out(self) -> None:
-        self._is_woken = False  # first: what comes from now on wakes the loop again
+    def _run_pending(self) -> None:
+        self._is_woken = False  # Reset first, so that any later call wakes the loop again.
         while self._calls:
             self._calls.popleft()()
 
@@ -148,7 +148,7 @@ class LoopThread:
 
     @property
     def is_inherited(self) -> bool:
-        """Return whether this belongs to the process that forked this one."""
+        """Whether this object was inherited from the parent process."""
         return self._process != forks.check()
 
     @property
@@ -157,7 +157,7 @@ class LoopThread:
         return self._loop.is_closed()
 
     def stop_soon(self) -> None:
-        """End the thread, and before it what is still under way, without waiting."""
+        """Cancel the running work and end the thread, without waiting."""
         with suppress(ClosedError):
             self._schedule(self._stop_once)
 
@@ -180,7 +180,7 @@ class LoopThread:
                 self._ended.put(self._ended.get(timeout=2 * _STOP_S))  # put back for other callers
 
     def check(self) -> None:
-        """Raise ClosedError if nothing is carried out here any more."""
+        """Raise ClosedError if the loop has stopped or belongs to the parent process."""
         if self.is_inherited:
             raise ClosedError("this object belongs to the process that forked this one: create a new one here")
         if self.has_stopped:

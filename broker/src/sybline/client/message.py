@@ -13,15 +13,16 @@ from sybline.client.status import log
 from sybline.client.timeouts import check_timeout, wait_limit_s
 
 RETURN_DELAY_S_MAX: Final = limits.RETURN_DELAY_MS_MAX // 1000
-INTERRUPTED_S: Final = 1.0  # after a block was cancelled: a program that ends has closed its consumer by then
+# Delay of the nack after a cancelled block. An exiting program has closed its consumer by then.
+INTERRUPTED_S: Final = 1.0
 
 
 class Confirmation:
-    """The result of `ack`, `nack` and `reject`. Await it to wait until that is stored, or ignore it.
+    """The result of `ack`, `nack` and `reject`. Await it to wait until the cluster has stored that, or ignore it.
 
     Raises:
-        AckError: the lease had expired, or the stream ended first.
-        UnavailableError: no member confirmed it in time.
+        AckError: The lease had expired, or the stream ended first.
+        UnavailableError: No member confirmed it in time.
     """
 
     __slots__ = ("_message", "_timeout")  # no `__init__`, because each ack of a fast consumer would pay for its call
@@ -34,10 +35,10 @@ class Confirmation:
 
 
 class Message(Delivered):
-    """A message of a queue. `async with message:` acks it at the end, or nacks it if the block raises.
+    """A delivered message. `async with message:` acks it when the block ends, or nacks it if the block raises.
 
-    Only the first ack, nack or reject of a message counts. If the block is cancelled because the program ends, that is
-    no failed attempt.
+    Only the first ack, nack or reject of a message counts. If the block is cancelled because the program exits, the
+    message is requeued without counting as a failed attempt.
     """
 
     __slots__ = ("_consumer", "_request", "_stream")
@@ -47,49 +48,51 @@ class Message(Delivered):
         self.body = body
         self._facts = facts
         self._stream = stream
-        self._request = 0  # of the stream, which has the answer; 0: there is none yet
-        self._consumer: object = None  # it lives until its message is answered, also if the program dropped it
+        self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
+        self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.
 
     @property
     def is_lost(self) -> bool:
-        """Return whether the message may be delivered again: its stream was over, or its lease, before its answer."""
+        """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
         return self._request in self._stream.late or (self._stream.is_over and not self._is_stored())
 
     def _is_stored(self) -> bool:
-        """Return whether a member has stored the answer, as far as this client knows."""
+        """Return whether a member has confirmed the ack, nack or reject."""
         return 0 < self._request <= self._stream.stored_requests and self._request not in self._stream.late
 
     def ack(self, *, timeout: float | None = None) -> Confirmation:
-        """Remove the message from its queue. The ack is sent soon; await the result to wait until it is stored.
+        """Acknowledge the message, which removes it from its queue.
+
+        The ack is sent in the background. Await the result to wait until it is stored.
 
         Args:
-            timeout: Seconds for that wait. Default: the broker's timeout.
+            timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        return self._answer(self._stream.done, timeout)
+        return self._settle(self._stream.done, timeout)
 
     def nack(self, *, delay: float = 0.0, timeout: float | None = None) -> Confirmation:
-        """Requeue the message as a failed attempt. It keeps its place in the queue.
+        """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
 
         Args:
-            delay: Seconds before it is delivered again, up to 7 days.
-            timeout: As for `ack`.
+            delay: Seconds before it is redelivered, up to 7 days.
+            timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
         check_delay(delay)
         is_first = not self._request
-        confirmation = self._answer(self._stream.returned, timeout)
+        confirmation = self._settle(self._stream.returned, timeout)
         if delay and is_first:
             self._stream.delays_ms[self.id] = ceil(delay * 1000)
         return confirmation
 
     def reject(self, *, timeout: float | None = None) -> Confirmation:
-        """Never deliver the message again: it becomes a dead letter, or is deleted if its queue keeps none.
+        """Dead-letter the message, or delete it if its queue has no dead-letter queue.
 
         Args:
-            timeout: As for `ack`.
+            timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        return self._answer(self._stream.rejected, timeout)
+        return self._settle(self._stream.rejected, timeout)
 
-    def _answer(self, ids: list[int], timeout: float | None = None) -> Confirmation:
+    def _settle(self, ids: list[int], timeout: float | None = None) -> Confirmation:
         confirmation = Confirmation()
         confirmation._message = self
         confirmation._timeout = None if timeout is None else check_timeout(timeout)
@@ -98,7 +101,7 @@ class Message(Delivered):
             self._consumer = None
             self._request = stream.requests + 1
             stream.answered_bytes += len(self.body)
-            if not ids:  # otherwise an earlier answer has said so
+            if not ids:  # Otherwise an earlier ack has already woken the writer.
                 stream.has_news.set()
                 if stream.is_over:
                     text = "queue %r: an ack or nack came after the end of its stream; message %d is delivered again"
@@ -116,28 +119,29 @@ class Message(Delivered):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if kind is None:
-            self._answer(self._stream.done)  # as `_leave_block` does, with one call less for each message
+            self._settle(self._stream.done)  # as `_leave_block` does, with one call less for each message
         else:
             self._leave_block(kind)
 
     def _leave_block(self, kind: type[BaseException] | None) -> None:
-        """Answer at the end of a block. `kind`: of what it raised."""
+        """Ack or nack at the end of a block. `kind` is the type of its exception, if any."""
         if kind is None:
-            self._answer(self._stream.done)
+            self._settle(self._stream.done)
         elif issubclass(kind, Exception):
-            self._answer(self._stream.returned)
+            self._settle(self._stream.returned)
         else:
-            # Cancelled, or interrupted by Ctrl-C or `sys.exit`. If the consumer ends now, members return the message,
-            # and not as failed. Otherwise the program only gave up this one, for instance because of a time limit.
+            # The block was cancelled, or interrupted by Ctrl-C or `sys.exit`. If the consumer closes now, the message
+            # is requeued without a failed attempt. Otherwise the program gave up only this message, for instance on a
+            # timeout.
             self._consumer = None
             asyncio.get_running_loop().call_later(INTERRUPTED_S, self._nack_unless_requeued)
 
     def _nack_unless_requeued(self) -> None:
         if not self._stream.is_over:
-            self._answer(self._stream.returned)
+            self._settle(self._stream.returned)
 
 
 def check_delay(delay: float) -> None:
-    """Raise ValueError unless members take this delay."""
+    """Raise ValueError if the nack delay is out of range."""
     if not 0 <= delay <= RETURN_DELAY_S_MAX:
         raise ValueError(f"delay must be from 0 to {RETURN_DELAY_S_MAX}, not {delay}")

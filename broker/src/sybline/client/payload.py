@@ -1,4 +1,4 @@
-"""Checks of what a program publishes. Members would reject a whole frame for some of these mistakes."""
+"""Validates messages before they are published. Members would reject a whole frame for some of these errors."""
 
 import re
 from collections.abc import Iterable
@@ -46,7 +46,7 @@ def check_idempotency_key(key: str) -> None:
 
 
 def check_key(key: str) -> None:
-    """Reject what cannot be a routing key."""
+    """Raise an error if this is not a valid routing key."""
     if not isinstance(key, str):
         raise TypeError(f"a routing key must be a string, not {type(key).__name__}")
     try:

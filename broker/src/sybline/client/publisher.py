@@ -1,9 +1,9 @@
-"""Publishing by a stream that batches by itself: messages that come while a frame is under way leave with the next one.
+"""The publish stream, with automatic batching: messages published while a frame is in flight go into the next one.
 
-A message that comes while nothing is under way leaves at once. After a stream breaks, frames without a confirm are sent
-again on the next one. Members know them by the name of their producer and by their numbers, and store them once.
+There is no linger delay: a message is sent at once if nothing is in flight. After a stream breaks, unconfirmed frames
+are resent on the next one. Members deduplicate them by producer id and sequence number.
 
-Each message has a deadline. One timer serves all of them, because a timer for each would slow publishing down.
+Each message has a deadline. One timer serves all of them, because a timer per message would slow publishing down.
 """
 
 import asyncio
@@ -36,36 +36,37 @@ from sybline.client.streams import converse
 from sybline.client.timeouts import Alarm, wait_limit_s
 from sybline.v1 import streams_pb2 as pb
 
-# Of a frame; a larger message travels alone. Twice as much brings a program that sends without waiting a tenth more
-# messages/s, and others that publish meanwhile wait a quarter longer.
+# The size limit of a frame; a larger message is sent alone. Doubling it gives a program that does not wait for confirms
+# 10 % more messages/s, but adds 25 % to the latency of other publishers.
 FRAME_BYTES: Final = 512 * 1024
-FRAME_KEYS_MAX: Final = 1_000  # as members allow
-FRAME_RUNS_MAX: Final = 2_000  # a queue stores each by itself, and members bound what a frame brings to all its queues
+FRAME_KEYS_MAX: Final = 1_000  # The members' limit.
+# A queue stores each run separately, and members limit the runs of a frame over all queues.
+FRAME_RUNS_MAX: Final = 2_000
 FRAME_MESSAGES_MAX: Final = 4_000
 FRAMES_UNDER_WAY_MAX: Final = 8
-BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024  # of all messages without a confirm; then `send` waits
-HALVES_FROM: Final = 1_000  # messages without a confirm; of fewer, one frame costs less time than two
+BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024  # The limit of unconfirmed bytes, beyond which `send` waits.
+HALVES_FROM: Final = 1_000  # With fewer unconfirmed messages, one frame is faster than two.
 _PATH: Final = "/sybline.v1.Streams/Publish"
 
 
 class Publisher:
-    """One stream of messages. Their order is kept for each queue."""
+    """Publishes messages on one stream. Their order is preserved within each queue."""
 
     def __init__(self, connection: Connection, timeout: float) -> None:
         self._connection = connection
         self._timeout = timeout
         self._limit_s = wait_limit_s(None, timeout)
         self._producer = secrets.token_bytes(16)
-        self._next = 1  # number of the next message
-        self._open = Frame()  # takes messages
+        self._next = 1  # The next sequence number.
+        self._open = Frame()  # The frame that accepts new messages.
         self._full: deque[Frame] = deque()
         self._sent: deque[Frame] = deque()
-        self._headers: EncodedHeaders | None = None  # the last ones: the next message often has the same
+        self._headers: EncodedHeaders | None = None  # Cached, because the next message often has the same headers.
         self._bytes = 0  # of all frames but the open one
-        self._frame_messages = FRAME_MESSAGES_MAX  # with so many, a frame leaves
-        self._error: Exception | None = None  # the first one that no caller waited for
-        self._may_leave = asyncio.Event()
-        self._moved = asyncio.Event()  # set and replaced whenever messages were settled
+        self._frame_messages = FRAME_MESSAGES_MAX  # A frame is sent once it has this many messages.
+        self._error: Exception | None = None  # The first error of a message that no caller awaited.
+        self._may_send = asyncio.Event()
+        self._progress = asyncio.Event()  # Set and replaced whenever messages are confirmed or fail.
         self._alarm = Alarm(self._expire)
         self._task: asyncio.Task[None] | None = None
         self._call: Any = None  # of the open stream
@@ -74,7 +75,18 @@ class Publisher:
     async def publish(
         self, key: str, body: Body, headers: Headers = NO_HEADERS, *, timeout: float | None = None
     ) -> None:
-        """Return once the message is fsynced on a majority of members; see `Broker.publish`."""
+        """Publish a message, and return once it is fsynced on a majority of members.
+
+        Args:
+            key: The routing key.
+            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            headers: A mapping of names to strings or bytes.
+            timeout: Seconds for the whole call. Default: the broker's timeout.
+
+        Raises:
+            PublishError: The message was rejected, for instance because no queue has this routing key.
+            UnavailableError: No member confirmed it in time. `outcome_unknown` says whether it may be stored.
+        """
         loop = self._connection.loop()
         deadline_s = loop.time() + (self._limit_s if timeout is None else wait_limit_s(timeout, self._timeout))
         if self._bytes >= BUFFERED_BYTES_MAX:
@@ -89,9 +101,19 @@ class Publisher:
     async def publish_many(
         self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
     ) -> None:
-        """Return once all messages are fsynced on a majority of members; see `Broker.publish_many`."""
+        """Publish a batch of messages, and return once all are fsynced on a majority of members.
+
+        Args:
+            key: The routing key.
+            bodies: The messages, in order.
+            headers: The headers of every message.
+            timeout: Seconds for the whole call. Default: the broker's timeout.
+
+        Raises:
+            BatchPublishError: Some messages were not confirmed. `errors` maps the index of each to its error.
+        """
         loop = self._connection.loop()
-        checked = to_batch(bodies)  # before the first message leaves
+        checked = to_batch(bodies)  # Validate all before the first is sent.
         deadline_s = loop.time() + wait_limit_s(timeout, self._timeout)
         confirms: list[asyncio.Future[None]] = []
         unsent: list[UnavailableError] = []
@@ -117,16 +139,24 @@ class Publisher:
             raise BatchPublishError(errors, len(checked))
 
     async def send(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> None:
-        """Buffer a message, and wait only while the buffer is full. `flush` and `close` raise later errors."""
+        """Publish a message without waiting for its confirm. This waits only while the buffer is full.
+
+        If the message fails later, `flush` or `close` raises the error.
+
+        Args:
+            key: The routing key.
+            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            headers: A mapping of names to strings or bytes.
+        """
         if self._bytes >= BUFFERED_BYTES_MAX:
             await self.wait_for_room()
         self._connection.loop()
         self.put(key, body, headers)
         if not self._open.bodies:
-            await asyncio.sleep(0)  # a frame is full: give way to the task that sends it
+            await asyncio.sleep(0)  # A frame is full, so yield to the task that sends it.
 
     async def flush(self, *, timeout: float | None = None) -> None:
-        """Return once everything that was sent until now is stored.
+        """Wait until all messages sent so far are confirmed.
 
         Args:
             timeout: Seconds to wait. Default: until each message is confirmed or has reached the broker's timeout.
@@ -138,7 +168,7 @@ class Publisher:
         try:
             async with asyncio.timeout(None if timeout is None else wait_limit_s(timeout, self._timeout)):
                 while not all(frame.is_done for frame in frames):
-                    await self._moved.wait()
+                    await self._progress.wait()
         except TimeoutError:
             raise self._timed_out(is_sent=True) from None
         error, self._error = self._error, None
@@ -146,9 +176,9 @@ class Publisher:
             raise error
 
     async def close(self) -> None:
-        """Take no further message, flush, and end the stream."""
+        """Stop accepting messages, flush, and end the stream. This raises as `flush` does."""
         self.is_closed = True
-        self._open.key = None  # so that `put` checks the next message, and refuses it
+        self._open.key = None  # Disable the fast path, so that `put` rejects the next message.
         try:
             await self.flush()
         finally:
@@ -158,19 +188,19 @@ class Publisher:
 
     # --- frames ---
     async def wait_for_room(self, deadline_s: float | None = None) -> None:
-        """Return when a message may be taken. For single messages, callers look first: a coroutine costs more."""
+        """Wait until the buffer has room. Hot paths check the size first, because a coroutine costs more."""
         if self._bytes >= BUFFERED_BYTES_MAX:
             try:
                 async with asyncio.timeout_at(deadline_s or asyncio.get_running_loop().time() + self._limit_s):
                     while self._bytes >= BUFFERED_BYTES_MAX:
-                        await self._moved.wait()
+                        await self._progress.wait()
             except TimeoutError:
                 raise self._timed_out(is_sent=False) from None
 
     def _put_for_confirm(
         self, future: "asyncio.Future[None]", key: str, body: Body, headers: Headers, deadline_s: float
     ) -> "asyncio.Future[None]":
-        """Put a message into the open frame, and return the future, which gets its outcome."""
+        """Add a message to the open frame, and return the future that receives its outcome."""
         try:
             frame = self.put(key, body, headers)
         except BrokerError as error:
@@ -185,16 +215,16 @@ class Publisher:
         """Put a message into the open frame, and return that. Only the event loop of the connection may call this."""
         frame = self._open
         if key != frame.key or headers or type(body) is not bytes:
-            return self._put_carefully(key, body, headers)
+            return self._put_checked(key, body, headers)
         size = frame.size + len(body) + MESSAGE_COST
         if not body or size >= FRAME_BYTES or len(frame.bodies) + 1 >= self._frame_messages:
-            return self._put_carefully(key, body, headers)
+            return self._put_checked(key, body, headers)
         frame.size = size
         frame.bodies.append(body)
         return frame
 
-    def _put_carefully(self, key: str, body: Body, headers: Headers) -> Frame:
-        """Check a message and put it into the open frame, which may leave then."""
+    def _put_checked(self, key: str, body: Body, headers: Headers) -> Frame:
+        """The slow path of `put`: validate a message, add it, and seal the frame if it is full."""
         if self.is_closed or self._connection.is_closed:
             raise ClosedError("the publisher is closed")
         if key not in self._open.keys:
@@ -204,16 +234,16 @@ class Publisher:
         encoded = self._encode(headers) if headers else None
         size = check_size(len(body), 0 if encoded is None else encoded.size)
         if self._open.bodies and self._open.size + size + MESSAGE_COST > FRAME_BYTES:
-            self._fill()
+            self._seal_frame()
         frame = self._open
         if not frame.bodies:
             self._begin_frame(frame)
         frame.add(key, body, encoded)
         is_full = frame.size >= FRAME_BYTES or len(frame.runs) >= FRAME_RUNS_MAX or len(frame.keys) >= FRAME_KEYS_MAX
         if is_full or len(frame.bodies) >= self._frame_messages:
-            self._fill()
+            self._seal_frame()
         elif len(frame.bodies) == 1 and not self._sent:
-            self._may_leave.set()
+            self._may_send.set()
         return frame
 
     def _begin_frame(self, frame: Frame) -> None:
@@ -236,19 +266,19 @@ class Publisher:
         """Return all frames that have messages, in order."""
         return [*self._sent, *self._full, *([self._open] if self._open.bodies else [])]
 
-    def _fill(self) -> None:
-        """Let the open frame leave as it is."""
+    def _seal_frame(self) -> None:
+        """Queue the open frame for sending."""
         self._full.append(self._close_open())
-        self._may_leave.set()
+        self._may_send.set()
 
     def _close_open(self) -> Frame:
-        """Return the open frame, which takes no further message."""
+        """Replace the open frame with an empty one, and return it."""
         frame, self._open = self._open, Frame()
         self._bytes += frame.size
         return frame
 
     def _take_frame(self) -> Frame | None:
-        """Return the next frame to send; None: it has to wait for company, or for a confirm."""
+        """Return the next frame to send, or None if there is none or it must wait for a confirm."""
         if self._full and len(self._sent) < FRAMES_UNDER_WAY_MAX:
             if self._sent and (_is_oversized(self._full[0]) or _is_oversized(self._sent[0])):
                 return None
@@ -275,17 +305,17 @@ class Publisher:
             if error is not None:
                 self.keep_error(error)
         self._connection.status.note_success()
-        self._tell_moved()
-        self._may_leave.set()
+        self._notify_progress()
+        self._may_send.set()
 
     def _choose_frame_messages(self) -> int:
-        """Return half the number of messages under way: members store one half while the program works on the other."""
-        under_way = sum(len(frame.bodies) for frame in self._sent)
-        return FRAME_MESSAGES_MAX if under_way < HALVES_FROM else min(under_way // 2, FRAME_MESSAGES_MAX)
+        """Return half the messages in flight, so that members store one half while the program produces the other."""
+        in_flight = sum(len(frame.bodies) for frame in self._sent)
+        return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
 
-    def _tell_moved(self) -> None:
-        self._moved.set()
-        self._moved = asyncio.Event()
+    def _notify_progress(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
 
     # --- failures ---
     def keep_error(self, error: Exception) -> None:
@@ -303,9 +333,9 @@ class Publisher:
         return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
 
     def _expire(self, now_s: float) -> None:
-        """Fail the messages whose deadline has passed, and set the alarm for the next one."""
+        """Fail the messages whose deadline has passed, and set the timer for the next deadline."""
         if self._open.bodies and self._open.deadline_s <= now_s:
-            self._fill()  # so that later messages get a frame with a deadline of its own
+            self._seal_frame()  # so that later messages get a frame with a deadline of its own
         for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
             error = self._timed_out(is_sent=is_sent)
             for frame in frames:
@@ -314,7 +344,7 @@ class Publisher:
         self._full = deque(frame for frame in self._full if frame.bodies)
         if not self._open.bodies:
             self._open = Frame()
-        # Sent frames are given up only together: under a new producer, the others might be stored twice.
+        # Sent frames are dropped only together: under a new producer id, the others could be stored twice.
         if self._sent and all(frame.is_done for frame in self._sent):
             self._drop_sent()
             if self._call is not None:
@@ -322,7 +352,7 @@ class Publisher:
         self._bytes = sum(frame.size for frame in (*self._sent, *self._full))
         deadlines = (frame.next_deadline_s(now_s) for frame in self._frames())
         self._alarm.set(min(filter(None, deadlines), default=math.inf))
-        self._tell_moved()
+        self._notify_progress()
 
     def _fail_sent(self, error: BrokerError) -> None:
         for frame in self._sent:
@@ -330,11 +360,11 @@ class Publisher:
             if frame.fail(error):
                 self.keep_error(error)
         self._drop_sent()
-        self._tell_moved()
+        self._notify_progress()
 
     def _drop_sent(self) -> None:
         self._sent.clear()
-        self._begin_anew()  # members may have some of the messages under these numbers
+        self._reset_producer()  # members may have some of the messages under these numbers
 
     def _fail_all(self, error: BrokerError, *, if_sent: BrokerError) -> None:
         self._fail_sent(if_sent)
@@ -343,17 +373,17 @@ class Publisher:
                 self.keep_error(error)
         self._full.clear()
         self._bytes = 0
-        self._may_leave.clear()
+        self._may_send.clear()
         self._alarm.set(math.inf)
 
-    def _begin_anew(self) -> None:
-        """Go on as another producer, with what is not confirmed."""
+    def _reset_producer(self) -> None:
+        """Switch to a new producer id, and renumber the unconfirmed frames."""
         self._producer, self._next = secrets.token_bytes(16), 1
         for frame in self._sent:
             self._number(frame)
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
-        """Tell all callers when the task that sends has ended: `close` ended it, the event loop, or a bug."""
+        """Fail all pending messages when the sending task ends: by `close`, with the event loop, or by a bug."""
         self._task = None
         error = BrokerError("the publisher failed", "INTERNAL", outcome_unknown=True)
         if task.cancelled():
@@ -370,8 +400,8 @@ class Publisher:
         while True:
             while not self._frames():
                 pause_s = PAUSE_S[0]
-                self._may_leave.clear()
-                await self._may_leave.wait()
+                self._may_send.clear()
+                await self._may_send.wait()
             oldest = self._frames()[0]
             try:
                 with suppress(UnavailableError):
@@ -390,19 +420,19 @@ class Publisher:
         """Use one stream until it ends, and prepare for the next one.
 
         Raises:
-            BrokerError: another stream would fail as well.
+            BrokerError: A new stream would fail too.
         """
         connection, producer = self._connection, self._producer
         try:
             await self._stream(session)
         except grpc.aio.AioRpcError as error:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
-            if self._producer is not producer:  # `_expire` has given the stream up
+            if self._producer is not producer:  # `_expire` has abandoned the stream.
                 connection.status.note_lost(connection.address_of(session.channel), "a publish timed out")
                 connection.move_on(session.channel)
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
-                self._begin_anew()
+                self._reset_producer()
             elif is_rejected and self._sent and _is_oversized(self._sent[0]):
                 self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
             elif self._frames() or read_reason(error):
@@ -425,7 +455,7 @@ class Publisher:
 
     async def _read(self, call: Any, producer: bytes) -> None:
         while (response := await call.read()) is not grpc.aio.EOF:
-            if producer is self._producer:  # otherwise the numbers are those of frames that were given up
+            if producer is self._producer:  # Otherwise the sequence numbers belong to dropped frames.
                 self._confirm(response)
 
     async def _write(self, call: Any, producer: bytes) -> None:
@@ -436,8 +466,8 @@ class Publisher:
             if (next_ := self._take_frame()) is not None:
                 await call.write(next_.request(producer))
             else:
-                self._may_leave.clear()
-                await self._may_leave.wait()
+                self._may_send.clear()
+                await self._may_send.wait()
 
 
 def _is_oversized(frame: Frame) -> bool:

@@ -1,4 +1,4 @@
-"""What a broker has open, and how that is closed: by the program, or after the program has dropped the broker."""
+"""A broker's connection and streams, and how they are closed, also when the program abandons the broker."""
 
 import asyncio
 from contextlib import suppress
@@ -16,7 +16,7 @@ class Resources:
 
     def __init__(self, connection: Connection, timeout: float) -> None:
         self.connection = connection
-        self.publisher = Publisher(connection, timeout)  # of the broker's own `publish`
+        self.publisher = Publisher(connection, timeout)  # Serves `Broker.publish`.
         self.publishers = WeakSet((self.publisher,))
         self.subscriptions: WeakSet[Subscription] = WeakSet()
         self._timeout = timeout
@@ -44,6 +44,6 @@ class Resources:
             await self.connection.close(wait_limit_s(None, self._timeout))
 
     async def close_abandoned(self) -> None:
-        """Close for a program that is not there to get an error. Publishers have logged theirs."""
+        """Close for an abandoned broker. Errors have no caller to go to, and publishers have logged theirs."""
         with suppress(BrokerError, TypeError):
             await self.close()

@@ -1,4 +1,4 @@
-"""Whether a client reaches its cluster, and the log lines when that changes."""
+"""Tracks whether the cluster is reachable, and logs disconnects and reconnects."""
 
 import asyncio
 import logging
@@ -55,7 +55,7 @@ class Status:
             self.last_failure = f"{address}: {error.details()}"
 
     def note_lost(self, address: str, why: str) -> None:
-        """Note that a member does not serve this client."""
+        """Note that a member is unavailable to this client."""
         now_s = time.monotonic()
         self.last_failure = f"{address}: {why}"
         if self._failing_since_s is None:

@@ -1,4 +1,4 @@
-"""Runs both directions of a stream, for publishers and consumers."""
+"""Runs the reader and the writer of a bidirectional stream, for publishers and consumers."""
 
 import asyncio
 from collections.abc import Coroutine

@@ -1,8 +1,8 @@
-"""Consuming by a stream: messages come by themselves, answers go in groups.
+"""The consume streams of one consumer: members push messages, and acks go back in batches.
 
-A message belongs to the stream that brought it. When a member ends a stream, the consumer opens another one for
-further messages and answers the old ones where they came from. When a stream breaks, the members deliver every message
-again whose answer they had not stored yet; `Message.is_lost` tells.
+A message belongs to the stream that delivered it. When a member drains a stream, the consumer opens another one for
+further messages, and acks the old ones on their own stream. When a stream breaks, every message without a stored ack is
+redelivered; see `Message.is_lost`.
 """
 
 import asyncio
@@ -27,22 +27,25 @@ from sybline.v1 import streams_pb2 as pb
 _PATH: Final = "/sybline.v1.Streams/Consume"
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _CLOSE_S: Final = 10.0
-_TURNS_MAX: Final = 8  # of the loop; to finish one write and to begin the next takes gRPC about four
+_TURNS_MAX: Final = 8  # Event loop iterations. gRPC needs about four to finish one write and start the next.
 
 
 class Subscription:
-    """Keeps a stream open that brings messages to a consumer. It does not know that, so that nothing keeps it."""
+    """Owns the consume stream and reconnects it.
+
+    It holds no reference to its Consumer, so an abandoned Consumer can be collected.
+    """
 
     def __init__(
         self, connection: Connection, queue: str, prefetch: int | None, prefetch_bytes: int, timeout: float
     ) -> None:
-        self.timeout = timeout  # the broker's
+        self.timeout = timeout  # The broker's timeout.
         self.is_stopped = False  # the program gets no further message
         self.messages: deque[Message] = deque()
         self._prefetch_bytes = prefetch_bytes
         self._connection = connection
         self.queue = queue
-        self._supply = Supply(prefetch)
+        self._prefetch = Supply(prefetch)
         self._has_some = asyncio.Event()
         self._closing = asyncio.Event()
         self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
@@ -63,7 +66,7 @@ class Subscription:
         """Return when there may be a message.
 
         Raises:
-            BrokerError: another stream would fail as well.
+            BrokerError: A new stream would fail too.
             StopAsyncIteration: this is stopped or closed.
         """
         if self._error is not None:
@@ -74,21 +77,21 @@ class Subscription:
         await self._has_some.wait()
 
     def expect(self, in_work: int) -> None:
-        """Let as many messages come as the program works on at a time."""
-        self._supply.expect(in_work)
-        self._ask_for_supply()
+        """Raise the adaptive prefetch to the number of messages that the program handles concurrently."""
+        self._prefetch.expect(in_work)
+        self._apply_prefetch()
 
     def lack(self) -> None:
-        """Let more messages come, or fewer. The program wants one, and there is none."""
-        self._supply.lack(sum(stream.in_work for stream in self._streams), asyncio.get_running_loop().time())
-        self._ask_for_supply()
+        """Adapt the prefetch, because the program wants a message and none is buffered."""
+        self._prefetch.lack(sum(stream.in_work for stream in self._streams), asyncio.get_running_loop().time())
+        self._apply_prefetch()
 
     def set_prefetch(self, prefetch: int) -> None:
-        """Change how many messages may be here and not answered yet."""
-        self._supply.fix(prefetch)
-        self._ask_for_supply()
+        """Change the maximum number of unacked messages."""
+        self._prefetch.fix(prefetch)
+        self._apply_prefetch()
 
-    def _ask_for_supply(self) -> None:
+    def _apply_prefetch(self) -> None:
         prefetch = self._free_prefetch()
         for stream in self._streams:
             if stream.prefetch != prefetch and not stream.is_ending.is_set():
@@ -98,31 +101,31 @@ class Subscription:
     def _free_prefetch(self) -> int:
         """Return the prefetch of the newest stream. Unacked messages of the streams before it count as well."""
         held = sum(stream.unanswered for stream in self._streams if stream.is_ending.is_set())
-        return max(0, self._supply.messages - held)
+        return max(0, self._prefetch.messages - held)
 
     def stop(self) -> None:
-        """Hand out no further message, and keep the streams open for the acks of those in work."""
+        """Stop handing out messages, but keep the streams open for the acks of those in progress."""
         self.is_stopped = True
         self.messages.clear()
         self.set_prefetch(0)
         self._has_some.set()
 
     def check_connection(self) -> None:
-        """Raise UnavailableError if the cluster is unreachable. A queue that brings nothing may not be empty then."""
+        """Raise UnavailableError if the cluster is unreachable, in which case a silent queue may not be empty."""
         status = self._connection.status
         if status.is_failing or not status.is_connected:
             text = f"no message came in time, and no member is reachable: {status.last_failure}"
             raise UnavailableError(text, "UNAVAILABLE", retryable=True)
 
     async def send_answers(self) -> None:
-        """Let the loop run until the answers given so far have left, for a few turns at most."""
+        """Yield to the event loop, a few times at most, until the pending acks have been sent."""
         for _ in range(_TURNS_MAX):
             await asyncio.sleep(0)
             if not any(stream.unsent for stream in self._streams):
                 return
 
     async def flush(self) -> None:
-        """Wait until the answers given so far are stored. Streams log those that are not."""
+        """Wait until all acks so far are stored. The streams log those that fail."""
         for stream in list(self._streams):
             with suppress(BrokerError):
                 await stream.flush(self._close_s())
@@ -140,15 +143,15 @@ class Subscription:
                 self._loop.call_soon_threadsafe(self.close_soon)
 
     def close_soon(self) -> None:
-        """Close, without a caller that waits for it."""
+        """Close in the background."""
         closing = asyncio.create_task(self.close())
         _abandoned.add(closing)
         closing.add_done_callback(_abandoned.discard)
 
     async def close(self) -> None:
-        """Send all answers and end."""
+        """Send pending acks and close all streams."""
         self._closing.set()
-        self.messages.clear()  # their streams end now and take no answers
+        self.messages.clear()  # Their streams end now, so they could not be acked.
         self._has_some.set()
         tasks = [*self._streams.values(), *filter(None, (self._task,))]
         if self._task is not None:
@@ -165,10 +168,10 @@ class Subscription:
 
     # --- streams ---
     async def _run(self) -> None:
-        """Keep a stream open that brings messages.
+        """Keep a consume stream open, reconnecting with backoff.
 
         Raises:
-            BrokerError: another stream would fail as well.
+            BrokerError: A new stream would fail too.
         """
         clock, pause_s = asyncio.get_running_loop().time, PAUSE_S[0]
         while True:
@@ -191,14 +194,14 @@ class Subscription:
                 pause_s = PAUSE_S[0]
                 continue
             serving.result()
-            if stream.has_brought or clock() - began_s > PAUSE_S[1]:  # it served, or failed slowly
+            if stream.has_brought or clock() - began_s > PAUSE_S[1]:  # It worked, or failed slowly.
                 pause_s = PAUSE_S[0]
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S[1])
 
     def _forget(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
         self._streams.pop(stream, None)
-        self._ask_for_supply()
+        self._apply_prefetch()
         if not serving.cancelled():
             serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
 
@@ -211,17 +214,17 @@ class Subscription:
         self._has_some.set()
 
     async def _serve(self, stream: ConsumeStream) -> None:
-        """Open a stream and bring its messages until it is over.
+        """Open a stream and receive its messages until it ends.
 
         Raises:
-            BrokerError: another stream would fail as well.
+            BrokerError: A new stream would fail too.
         """
         try:
             session = await self._connection.session(self.timeout)
         except UnavailableError:
             if not self._has_served:
                 raise
-            return  # a consumer that has worked outlasts any outage
+            return  # Once a consumer has connected, it outlasts any outage.
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
             _PATH,
             request_serializer=pb.ConsumeRequest.SerializeToString,
@@ -230,7 +233,7 @@ class Subscription:
         stream.is_open = self._has_served = True
         first = pb.ConsumeRequest(queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes)
         try:
-            await converse(call, self._read(call, stream, session), stream.answer(call, first, self._ask_for_supply))
+            await converse(call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch))
         except grpc.aio.AioRpcError as error:
             self._connection.recover(session, error)
         finally:
@@ -252,16 +255,16 @@ class Subscription:
                 stream.has_news.set()
 
     def _take(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
-        """Take the messages of a response, whose bodies begin at `at`."""
+        """Buffer the messages of a response, whose bodies start at offset `at`."""
         now_s = asyncio.get_running_loop().time()
         for first, count, size, facts in read_rows(response):
             for number in range(first, first + count):
                 self.messages.append(Message(stream, number, bodies[at : at + size], facts))
                 at += size
             stream.unanswered += count
-            self._supply.came(count, now_s)
+            self._prefetch.on_delivery(count, now_s)
         stream.has_brought = True
         self._has_some.set()
 
 
-_abandoned: set["asyncio.Task[None]"] = set()  # the loop alone would not keep them
+_abandoned: set["asyncio.Task[None]"] = set()  # The loop holds only weak references to tasks.

@@ -1,54 +1,54 @@
-"""How many messages may be with a program and not answered yet.
+"""Adaptive prefetch: how many unacked messages a consumer may hold. This module does no I/O.
 
-A program that says no number gets as many as it needs. With more, a slow one would keep work from others that have
-nothing to do. Pure.
+Without an explicit prefetch, a consumer gets only as many messages as it needs. With more, a slow consumer would keep
+work from idle ones.
 """
 
 from typing import Final
 
-SUPPLY_S: Final = 0.05  # so long lasts what a program has, if it does not work on more messages at a time
-PREFETCH: Final = 100  # the most messages for a program that says no number
+SUPPLY_S: Final = 0.05  # Seconds of work to keep buffered, unless the program handles more messages concurrently.
+PREFETCH: Final = 100  # The upper bound of the adaptive prefetch.
 
 
 class Supply:
-    """The number for one consumer."""
+    """The prefetch of one consumer."""
 
     def __init__(self, prefetch: int | None) -> None:
-        """`prefetch`: the number that the program says; None: it says none."""
-        self.messages = self._least = prefetch or 1
-        self._most = prefetch or PREFETCH
-        self._came = 0  # messages since the program had none
-        self._first_came_s = 0.0
+        """`prefetch` is the program's explicit value, or None for an adaptive one."""
+        self.messages = self._min = prefetch or 1
+        self._max = prefetch or PREFETCH
+        self._delivered = 0  # Messages delivered since the buffer last ran empty.
+        self._first_delivery_s = 0.0
 
     def fix(self, messages: int) -> None:
-        """Take a number that the program says."""
-        self.messages = self._least = self._most = messages
+        """Set an explicit prefetch."""
+        self.messages = self._min = self._max = messages
 
     def expect(self, in_work: int) -> None:
-        """Let as many messages come as the program works on at a time, unless it asked for fewer."""
-        self._least = max(self._least, min(in_work, self._most))
-        self.messages = max(self.messages, self._least)
+        """Raise the prefetch to the number of messages handled concurrently, unless an explicit one is lower."""
+        self._min = max(self._min, min(in_work, self._max))
+        self.messages = max(self.messages, self._min)
 
-    def came(self, messages: int, now_s: float) -> None:
-        """Note that messages came."""
-        if not self._came:
-            self._first_came_s = now_s
-        self._came += messages
+    def on_delivery(self, messages: int, now_s: float) -> None:
+        """Record a delivery of this many messages."""
+        if not self._delivered:
+            self._first_delivery_s = now_s
+        self._delivered += messages
 
     def lack(self, in_work: int, now_s: float) -> None:
-        """Let more messages come, or fewer. The program wants one, and there is none.
+        """Adapt the prefetch, because the program wants a message and none is buffered.
 
-        `in_work`: those that it has not answered.
-        It needs more if it has all of them in work, or if as many would last it less than SUPPLY_S.
+        `in_work` is the number of its unacked messages. The prefetch doubles if all of it is in progress, or if it
+        lasts less than TARGET_BUFFER_S.
         """
         wanted = self.messages
         if in_work:
             wanted *= 2 if in_work >= wanted else 1
-        elif self._came:
-            lasts_s = (now_s - self._first_came_s) / self._came * wanted
-            self._came = 0
+        elif self._delivered:
+            lasts_s = (now_s - self._first_delivery_s) / self._delivered * wanted
+            self._delivered = 0
             if lasts_s < SUPPLY_S:
                 wanted *= 2
             elif lasts_s > 4 * SUPPLY_S:
                 wanted //= 2
-        self.messages = min(max(wanted, self._least), self._most)
+        self.messages = min(max(wanted, self._min), self._max)

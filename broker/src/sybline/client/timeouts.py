@@ -7,9 +7,9 @@ from typing import Final
 
 from sybline.client.connection import CALL_S
 
-_GAP_S: Final = 0.02  # at least, between two rings of an alarm: each one visits all messages
-_LATE_S: Final = 1.0  # an alarm that is so late was held up by a blocked loop …
-_CATCH_UP_S: Final = 1.0  # … and is put off once by so long
+_GAP_S: Final = 0.02  # The minimum interval between two firings, each of which visits all messages.
+_LATE_S: Final = 1.0  # A timer that fires this late was held up by a blocked loop.
+_CATCH_UP_S: Final = 1.0  # Such a timer is deferred once, by this long.
 
 
 def check_timeout(timeout: float) -> float:
@@ -22,7 +22,7 @@ def check_timeout(timeout: float) -> float:
 
 
 def wait_limit_s(timeout: float | None, default: float) -> float:
-    """Return how long a call may wait. A timeout of 0 turns retries off, and leaves the time of one attempt."""
+    """Return how long a call may wait. A timeout of 0 disables retries, and allows the time of one attempt."""
     return (default if timeout is None else check_timeout(timeout)) or CALL_S
 
 
@@ -36,7 +36,7 @@ class Alarm:
         self._timer: asyncio.TimerHandle | None = None
 
     def set(self, at_s: float) -> None:
-        """Ring at this time of the loop instead; math.inf: never."""
+        """Reschedule the timer to this time on the loop's clock. `math.inf` disables it."""
         if self._timer is not None:
             self._timer.cancel()
         self.at_s, self._timer = at_s, None

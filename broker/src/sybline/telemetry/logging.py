@@ -68,7 +68,7 @@ def set_level(level: str) -> None:
 def _shows_no_header(record: logging.LogRecord) -> bool:
     """Return False for gRPC's line about a header that is not UTF-8, because it shows the value, such as a token.
 
-    Any client can cause that line, and its traceback, without a login. The call is rejected like any with a wrong value.
+    Any client can cause that line, and its traceback, without a login. The call is rejected as invalid.
     """
     return not (record.name.startswith("grpc") and str(record.msg).startswith(_UNREADABLE_HEADER))
 

@@ -5,6 +5,7 @@ import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { explain, moveBack } from "./redrive.js";
 
+const COLUMNS = { "Source queue": "name", Messages: "n", Reason: "", Oldest: "n wide", "": "" };
 const PEEKED_MAX = 1000; // Messages to peek per queue, to count the reasons.
 
 export function deadLettersPage(main) {
@@ -13,7 +14,7 @@ export function deadLettersPage(main) {
   const reasons = new Map(); // By queue. Fetched again when the number of messages to peek changes.
   main.append(
     h("header.head", h("h1", "Dead letters")),
-    h("div.card.table", table({ "Source queue": "name", Messages: "n", Reason: "", Oldest: "n wide", "": "" }, rows), none),
+    h("div.card.table", table(COLUMNS, rows), none),
   );
 
   /** Say why messages are in a dead-letter queue. */

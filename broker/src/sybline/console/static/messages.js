@@ -70,7 +70,8 @@ export function messageTable(name) {
       shown: () => command(line, name, ["--id", message.id]),
       async run() {
         const response = await call(method, { name, ids: [message.id] });
-        return (response.moved ?? response.purged) === "0" ? "Failed: the message is gone, or the target queue is full." : "Done.";
+        const changed = response.moved ?? response.purged;
+        return changed === "0" ? "Failed: the message is gone, or the target queue is full." : "Done.";
       },
       done: begin,
     };
@@ -85,7 +86,7 @@ export function messageTable(name) {
       "queues redrive",
       "Queues/RedriveMessages",
     );
-  const remove = (message) => act(message, "Delete", "This cannot be undone.", "queues purge", "Queues/PurgeQueue", "danger");
+  const remove = (message) => act(message, "Delete", "It will be lost.", "queues purge", "Queues/PurgeQueue", "danger");
   const actions = (message) => [
     message.dead_letter && can("RedriveQueue", name) && redrive(message),
     message.state === "MESSAGE_STATE_READY" && can("PurgeQueue", name) && remove(message),

@@ -161,7 +161,7 @@ export function queuesPage(main) {
     [
       [count(sum("ready")), `${signed(grown)} in the last minute`],
       hasRates ? [short(sum("in")), `to ${count(all.filter((q) => q.in).length)} queues`] : ["–", ""],
-      hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers are falling behind" : "consumers are keeping up"] : ["–", ""],
+      hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"] : ["–", ""],
       [
         count([...why.values()].flat().length),
         [...why].map(([what, some]) => `${what}: ${some.length}`).join(" · ") || "none",

@@ -109,7 +109,7 @@ export function usersPage(main) {
           name: "publish",
           label: "May publish to",
           type: "list",
-          hint: "routing keys, one per line; a* matches every name that starts with a",
+          hint: "routing keys, one per line; a* matches the prefix a",
         },
         { name: "consume", label: "May consume", type: "list", hint: "queues, in the same form" },
       ],
@@ -192,7 +192,7 @@ export function usersPage(main) {
   }
 
   function putRole(role) {
-    const hint = "one per line: ACTION, or ACTION:NAME for one queue or routing key; a* matches every name that starts with a";
+    const hint = "one per line: ACTION, or ACTION:NAME for one queue or routing key; a* matches the prefix a";
     const nameOf = (given) => role?.name ?? given.name;
     ask({
       title: role ? `Edit the role ${role.name}` : "New role",
