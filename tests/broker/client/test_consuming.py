@@ -15,7 +15,7 @@ from sybline.client import consumer, subscription
 from sybline.client import message as message_module
 from sybline.client.access import Access
 from sybline.client.broker import Broker
-from sybline.client.supply import PREFETCH
+from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX
 from sybline.state_machine.commands import Caller, CloseSession, DeleteQueue, OpenSession
 from sybline.testing.member import USER, MemoryMember
 from tests.support.api_server import Api
@@ -202,14 +202,14 @@ async def test_a_consumer_that_works_on_a_message_leaves_the_next_ones_to_others
 async def test_a_program_may_have_many_messages_in_work_without_asking_for_a_number(api: Api) -> None:
     def work() -> int:
         with connect(api).blocking() as broker, broker.consume("q") as messages:
-            return len({next(messages).id for _ in range(PREFETCH)})
+            return len({next(messages).id for _ in range(ADAPTIVE_PREFETCH_MAX)})
 
     async with asyncio.timeout(4 * WAIT_S), connect(api) as broker:
         await broker.create_queue("q")
-        await broker.publish_many("q", [b"x"] * PREFETCH)
+        await broker.publish_many("q", [b"x"] * ADAPTIVE_PREFETCH_MAX)
         async with broker.consume("q") as messages:
-            assert len({(await anext(messages)).id for _ in range(PREFETCH)}) == PREFETCH
-        assert await asyncio.to_thread(work) == PREFETCH
+            assert len({(await anext(messages)).id for _ in range(ADAPTIVE_PREFETCH_MAX)}) == ADAPTIVE_PREFETCH_MAX
+        assert await asyncio.to_thread(work) == ADAPTIVE_PREFETCH_MAX
 
 
 async def test_a_consumer_that_a_program_drops_keeps_no_message_from_the_next_one(broker: sybline.Broker) -> None:
@@ -286,9 +286,9 @@ async def test_messages_that_are_here_when_a_consumer_closes_are_given_back(api:
     for _ in range(3):
         await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
-        done, unanswered = await anext(consumer), await anext(consumer)
+        done, unacked = await anext(consumer), await anext(consumer)
         done.ack()
-    assert (done.is_lost, unanswered.is_lost) == (False, True)
+    assert (done.is_lost, unacked.is_lost) == (False, True)
     assert [message async for message in consumer] == []
     stats = api.log.machine.queue("q")
     assert stats is not None
@@ -299,11 +299,11 @@ async def test_an_answer_that_is_stored_outlives_the_stream(api: Api, broker: sy
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
-        done, unanswered = await anext(consumer), await anext(consumer)
+        done, unacked = await anext(consumer), await anext(consumer)
         done.ack()
         await wait_for(done._is_stored, what="the client hears that the answer is stored", deadline_s=WAIT_S)
         await api.server.drain(0.0)
-        await wait_for(lambda: unanswered.is_lost, what="the stream is over", deadline_s=WAIT_S)
+        await wait_for(lambda: unacked.is_lost, what="the stream is over", deadline_s=WAIT_S)
         assert not done.is_lost
 
 

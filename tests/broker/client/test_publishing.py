@@ -236,7 +236,7 @@ async def test_a_list_is_safe_as_a_whole_or_says_which_messages_are_not(api: Api
     await broker.publish_many("q", (b"%d" % number for number in range(3_000)))
     assert total(api) == 3_000
     await broker.create_queue("small", size=2)
-    with pytest.raises(sybline.NotAllStored, match="2 of 4 messages were not confirmed, the first at place 1") as told:
+    with pytest.raises(sybline.NotAllStored, match="2 of 4 messages were not confirmed, the first at index 1") as told:
         await broker.publish_many("small", [b"a", b"", b"c", b"d"])
     assert {place: error.reason for place, error in told.value.errors.items()} == {
         1: "INVALID_ARGUMENT",

@@ -16,11 +16,11 @@ from sybline.client import handlers
 from sybline.client.consumer import Consumer, check_prefetch, check_workers
 from sybline.client.delivery import Delivered
 from sybline.client.errors import ClosedError
-from sybline.client.loop_thread import WAKE_S, Handover, LoopThread, new_handover
+from sybline.client.loop_thread import WAKE_S, LoopThread, ThreadQueue, new_thread_queue
 from sybline.client.message import Confirmation, Message, check_delay
 from sybline.client.timeouts import check_timeout
 
-_Arrivals: TypeAlias = Handover[Message | BaseException | None]  # None marks the end.
+_Arrivals: TypeAlias = ThreadQueue[Message | BaseException | None]  # None marks the end.
 
 
 class BlockingMessage(Delivered):
@@ -108,7 +108,7 @@ class BlockingConsumer:
         self._loop = loop
         self._consumer = consumer
         self._broker = broker  # Keeps the broker alive: an unreferenced broker closes itself.
-        self._messages: _Arrivals = new_handover()
+        self._messages: _Arrivals = new_thread_queue()
         self._is_stopped = False
         # These callbacks hold no reference to this object, so an abandoned consumer can be collected.
         loop.start(partial(_receive, consumer, self._messages), partial(_signal_end, self._messages))
@@ -152,7 +152,7 @@ class BlockingConsumer:
         while not self._is_stopped:
             wait_s = WAKE_S
             if self._messages.empty():
-                self._loop.call(self._consumer.subscription.lack)
+                self._loop.call(self._consumer.subscription.on_starved)
                 wait_s = max(0.0, min(WAKE_S, ends_s - time.monotonic()))
             try:
                 message = self._messages.get(timeout=wait_s)
@@ -256,7 +256,7 @@ class BlockingConsumer:
 
 
 async def _receive(consumer: Consumer, messages: _Arrivals) -> None:
-    consumer._reports_lack = False
+    consumer._reports_starvation = False
     async for message in consumer:
         messages.put(message)
 

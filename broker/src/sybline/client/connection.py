@@ -203,7 +203,7 @@ class Connection:
                     response = await self.ask(method, request, more=more, at=at, ends_s=deadline.ends_s)
             except TimeoutError:  # the loop was blocked, or the call waits for another task's login
                 may_be_done = True
-                self.move_on(session.channel)
+                self.fail_over(session.channel)
                 raise self._unavailable(None) from None
             except grpc.aio.AioRpcError as error:
                 if (rejected := rejection(error)) is not None:
@@ -231,7 +231,7 @@ class Connection:
         except grpc.aio.AioRpcError as error:
             if is_passing(error) or not read_reason(error):
                 self.status.note_failure(self.address, error)
-                self.move_on(member.channel)
+                self.fail_over(member.channel)
                 return
         self.status.note_success()
 
@@ -303,11 +303,11 @@ class Connection:
                 self._metadata = None
         elif is_passing(error):
             self.status.note_failure(self.address_of(session.channel), error)
-            self.move_on(session.channel)
+            self.fail_over(session.channel)
         else:
             raise from_rpc(error) from error
 
-    def move_on(self, left: grpc.aio.Channel) -> None:
+    def fail_over(self, left: grpc.aio.Channel) -> None:
         """Fail over from this channel's member to the next one, if several are known.
 
         The session is valid on all members. Nothing changes if another member is already in use.
@@ -390,7 +390,7 @@ class Connection:
                 self.is_login_rejected = True
                 raise from_rpc(error) from error
             self.status.note_failure(self.address_of(channel), error)
-            self.move_on(channel)
+            self.fail_over(channel)
             raise
         self.is_login_rejected = False
         self.status.note_success()

@@ -30,18 +30,18 @@ class ConsumeStream:
         self.prefetch = prefetch
         self.granted = prefetch  # Total credit granted so far.
         self._counts_bytes = counts_bytes
-        self.answered_bytes = 0  # since the last request
+        self.acked_bytes = 0  # since the last request
         self._acked_messages = 0
         self.is_open = False
-        self.has_brought = False  # Whether it has delivered a message.
+        self.has_delivered = False  # Whether it has delivered a message.
         self.done: list[int] = []
         self.returned: list[int] = []
         self.delays_ms: dict[int, int] = {}  # Of nacked messages.
         self.rejected: list[int] = []
-        self.has_news = asyncio.Event()
+        self.has_pending = asyncio.Event()
         self.is_ending = asyncio.Event()  # Set when the member will deliver no further message.
         self.is_over = False
-        self.unanswered = 0
+        self.unacked = 0
         self.requests = 1  # The first request carries no acks.
         self.stored_requests = 0  # Requests whose acks are stored.
         # Requests with an ack after its lease expired, and whether all their acks were late.
@@ -65,9 +65,9 @@ class ConsumeStream:
         return self.unsent + sum(messages for _, messages in self._unconfirmed)
 
     @property
-    def in_work(self) -> int:
+    def in_progress(self) -> int:
         """The number of messages that the program has not acked yet."""
-        return self.unanswered - self.unsent
+        return self.unacked - self.unsent
 
     async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
         """Send acks, each with credit for another message, and half-close the stream once it is drained.
@@ -77,20 +77,20 @@ class ConsumeStream:
         self._schedule_keepalive(call)
         await call.write(first)
         while True:
-            await self.has_news.wait()
-            self.has_news.clear()
+            await self.has_pending.wait()
+            self.has_pending.clear()
             lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
             self.done, self.returned, self.rejected = map(_take_duplicates, lists)
             self.delays_ms = {}
             if self.unsent:
-                self.has_news.set()
+                self.has_pending.set()
             is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
             messages = sum(map(len, lists))
-            self.unanswered -= messages
+            self.unacked -= messages
             self._acked_messages += messages
             if self.is_ending.is_set():
                 pass_credit_on()
-            is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unanswered)
+            is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unacked)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
             if messages or credit or is_keepalive:
@@ -103,7 +103,7 @@ class ConsumeStream:
                     credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
                 )
                 if self._counts_bytes:
-                    request.credit_bytes, self.answered_bytes = self.answered_bytes, 0
+                    request.credit_bytes, self.acked_bytes = self.acked_bytes, 0
                 if delays_ms:
                     request.return_delays_ms.extend(delays_ms.get(id_, 0) for id_ in returned.ids)
                 await call.write(request)
@@ -120,7 +120,7 @@ class ConsumeStream:
             return
         self._silent_keepalives += 1
         self._is_keepalive_due = True
-        self.has_news.set()
+        self.has_pending.set()
         self._schedule_keepalive(call)
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
@@ -146,10 +146,10 @@ class ConsumeStream:
         self._has_stored.set()
         if self._keepalive is not None:
             self._keepalive.cancel()
-        in_work = 0 if self._closing.is_set() else self.in_work  # at a close, they are requeued on purpose
-        if in_work or self.unconfirmed:
+        in_progress = 0 if self._closing.is_set() else self.in_progress  # at a close, they are requeued on purpose
+        if in_progress or self.unconfirmed:
             text = "queue %r: the stream ended with %d unacked messages and %d unconfirmed acks; expect redeliveries"
-            log.warning(text, self.queue, in_work, self.unconfirmed)
+            log.warning(text, self.queue, in_progress, self.unconfirmed)
 
     async def wait_until_stored(self, request: int, timeout_s: float) -> None:
         """Wait until the acks of a request are stored.

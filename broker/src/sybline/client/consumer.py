@@ -41,7 +41,7 @@ class Consumer:
         self.subscription = subscription
         self._broker = broker  # Keeps the broker alive: an unreferenced broker closes itself.
         self._yield_at_s = 0.0
-        self._reports_lack = True  # A blocking consumer reads ahead, and reports starvation itself.
+        self._reports_starvation = True  # A blocking consumer reads ahead, and reports starvation itself.
         finalize(self, subscription.abandon).atexit = False
 
     def __repr__(self) -> str:
@@ -53,7 +53,7 @@ class Consumer:
     async def __anext__(self) -> Message:
         subscription = self.subscription
         if monotonic() >= self._yield_at_s and subscription.messages:
-            await subscription.send_answers()  # Otherwise a handler without an await would hold the acks back.
+            await subscription.send_pending_acks()  # Otherwise a handler without an await would hold the acks back.
             self._yield_at_s = monotonic() + _BUSY_S_MAX
         while True:
             while subscription.messages:
@@ -62,8 +62,8 @@ class Consumer:
                     message._consumer = self
                     return message
             subscription.begin()
-            if self._reports_lack:
-                subscription.lack()
+            if self._reports_starvation:
+                subscription.on_starved()
             await subscription.wait()
             self._yield_at_s = monotonic() + _BUSY_S_MAX
 
@@ -81,7 +81,7 @@ class Consumer:
         subscription = self.subscription
         timeout_s = subscription.timeout if timeout is None else check_timeout(timeout)
         if subscription.messages and monotonic() >= self._yield_at_s:
-            await subscription.send_answers()  # here, where the timeout cannot cut it off
+            await subscription.send_pending_acks()  # here, where the timeout cannot cut it off
             self._yield_at_s = monotonic() + _BUSY_S_MAX
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):

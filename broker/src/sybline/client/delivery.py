@@ -29,7 +29,7 @@ class DeadLetter(NamedTuple):
 
 # Headers, failed attempts, deliveries, publish time in ms, and dead-letter info. This is a plain tuple for speed,
 # because each message may have its own.
-Facts: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None]
+DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None]
 
 
 class Delivered(MessageAliases):
@@ -44,7 +44,7 @@ class Delivered(MessageAliases):
 
     id: int
     body: bytes
-    _facts: Facts
+    _facts: DeliveryInfo
 
     def __repr__(self) -> str:
         # Body and headers are left out, because they may hold secrets.
@@ -76,13 +76,13 @@ class Delivered(MessageAliases):
         return self._facts[4]
 
 
-def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, Facts]]:
+def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
     """Yield the rows of a response: first message id, number of messages, size of each, and their metadata."""
     ids = response.ids
     none = [0] * len(ids)
     sets = [decode_headers(headers) for headers in response.headers] or [NO_HEADERS]
     letters = [_read_dead_letter(letter) for letter in response.dead_letters] or [None]
-    facts = zip(
+    info = zip(
         map(sets.__getitem__, response.header_numbers or none),
         response.failures or none,
         response.deliveries or [1] * len(ids),
@@ -90,7 +90,7 @@ def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, Fac
         map(letters.__getitem__, response.dead_letter_numbers or none),
         strict=True,
     )
-    return zip(ids, response.counts, response.sizes, facts, strict=True)
+    return zip(ids, response.counts, response.sizes, info, strict=True)
 
 
 def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | None:

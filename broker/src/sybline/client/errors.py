@@ -1,4 +1,4 @@
-"""The errors of the client. Each says whether the same call may be repeated."""
+"""The client's exceptions. Each says whether the call may be retried."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -16,12 +16,12 @@ _DETAILS_KEY: Final = "grpc-status-details-bin"
 
 
 class BrokerError(compat.ErrorAliases, Exception):
-    """A call failed.
+    """The base of all errors that the client raises for a failed call.
 
     Attributes:
-        reason: A name for programs, such as `QUEUE_FULL`.
-        retryable: The same call may succeed later, and repeating it does no harm.
-        outcome_unknown: The call may have taken effect all the same.
+        reason: A machine-readable reason, such as `QUEUE_FULL`.
+        retryable: Whether the call may succeed later, and is safe to retry.
+        outcome_unknown: Whether the call may have taken effect despite the error.
     """
 
     @compat.accepts("may_retry")
@@ -52,9 +52,9 @@ class BatchPublishError(BrokerError):
     """
 
     def __init__(self, errors: Mapping[int, BrokerError], messages: int) -> None:
-        place, first = next(iter(errors.items()))
+        index, first = next(iter(errors.items()))
         super().__init__(
-            f"{len(errors)} of {messages} messages were not confirmed, the first at place {place}: {first}",
+            f"{len(errors)} of {messages} messages were not confirmed, the first at index {index}: {first}",
             first.reason,
             retryable=all(error.retryable for error in errors.values()),
             outcome_unknown=any(error.outcome_unknown for error in errors.values()),
@@ -65,7 +65,7 @@ class BatchPublishError(BrokerError):
 class AckError(BrokerError):
     """An ack, nack or reject was not confirmed, because the lease expired or the stream ended.
 
-    The message is delivered again. With `outcome_unknown`, it may be.
+    The message will be redelivered, or, if `outcome_unknown` is set, may be.
     """
 
 
@@ -109,12 +109,12 @@ def classify(error: grpc.aio.AioRpcError) -> Failure:
 
 
 def read_reason(error: grpc.aio.AioRpcError) -> str:
-    """Return the reason that members send with each error; "": no member answered, because the connection failed."""
+    """Return the reason that the member attached to an error, or "" if no member responded."""
     return classify(error).reason
 
 
 def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
-    """Return the client's exception for one of gRPC."""
+    """Convert a gRPC error to the client's exception."""
     code, text = error.code(), error.details() or "the connection broke"
     reason = read_reason(error) or code.name
     if code is grpc.StatusCode.UNAUTHENTICATED:
@@ -127,12 +127,12 @@ def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
 
 
 def is_passing(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the call may succeed at another member, or later. Members say so; otherwise the code counts."""
+    """Return whether the error is transient: the call may succeed later, or at another member."""
     return classify(error).is_retryable
 
 
 def is_outcome_unknown(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a member may have carried out the call that failed."""
+    """Return whether a member may have applied the failed call."""
     return classify(error).is_outcome_unknown
 
 

@@ -18,7 +18,7 @@ _STOP_S: Final = 10.0
 WAKE_S: Final = 1.0  # a Ctrl-C that comes just before Python begins to wait has no effect until the wait ends
 
 
-class Handover(Protocol[T]):
+class ThreadQueue(Protocol[T]):
     """A queue from the loop's thread to callers that block."""
 
     def put(self, item: T, /) -> None: ...
@@ -26,7 +26,7 @@ class Handover(Protocol[T]):
     def empty(self) -> bool: ...
 
 
-def new_handover() -> Handover[Any]:
+def new_thread_queue() -> ThreadQueue[Any]:
     """Return a queue whose `get` suits the process: it lets other greenlets run, if there are any."""
     return green.GreenQueue() if green.library() else queue.SimpleQueue()
 
@@ -72,7 +72,7 @@ class LoopThread:
         self._process = forks.check()
         self._calls: deque[Callable[[], object]] = deque()
         self._is_woken = self._is_stopping = False
-        self._ended: Handover[None] = new_handover()
+        self._ended: ThreadQueue[None] = new_thread_queue()
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop
         if green.library():
@@ -100,7 +100,7 @@ class LoopThread:
         self.check()
         if asyncio._get_running_loop() is self._loop:  # from a log handler or a finalizer; it would wait for itself
             raise RuntimeError("a blocking call cannot be made in the client's own thread")
-        ended: Handover[asyncio.Task[T]] = new_handover()
+        ended: ThreadQueue[asyncio.Task[T]] = new_thread_queue()
         work = _Work(partial(function, *values, **options), ended.put)
         try:
             self._schedule(self._begin, work)

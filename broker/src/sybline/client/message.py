@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.client.consume_stream import ConsumeStream
-from sybline.client.delivery import Delivered, Facts
+from sybline.client.delivery import Delivered, DeliveryInfo
 from sybline.client.status import log
 from sybline.client.timeouts import check_timeout, wait_limit_s
 
@@ -43,10 +43,10 @@ class Message(Delivered):
 
     __slots__ = ("_consumer", "_request", "_stream")
 
-    def __init__(self, stream: ConsumeStream, id_: int, body: bytes, facts: Facts) -> None:
+    def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo) -> None:
         self.id = id_
         self.body = body
-        self._facts = facts
+        self._facts = info
         self._stream = stream
         self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
         self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.
@@ -100,9 +100,9 @@ class Message(Delivered):
             stream = self._stream
             self._consumer = None
             self._request = stream.requests + 1
-            stream.answered_bytes += len(self.body)
+            stream.acked_bytes += len(self.body)
             if not ids:  # Otherwise an earlier ack has already woken the writer.
-                stream.has_news.set()
+                stream.has_pending.set()
                 if stream.is_over:
                     text = "queue %r: an ack or nack came after the end of its stream; message %d is delivered again"
                     log.warning(text, stream.queue, self.id)

@@ -32,7 +32,7 @@ from sybline.client.frame import MESSAGE_COST, Frame
 from sybline.client.headers import NO_HEADERS, EncodedHeaders, Headers, encode_headers
 from sybline.client.payload import Body, check_key, check_size, to_batch, to_bytes
 from sybline.client.status import log
-from sybline.client.streams import converse
+from sybline.client.streams import run_duplex
 from sybline.client.timeouts import Alarm, wait_limit_s
 from sybline.v1 import streams_pb2 as pb
 
@@ -43,7 +43,7 @@ FRAME_KEYS_MAX: Final = 1_000  # The members' limit.
 # A queue stores each run separately, and members limit the runs of a frame over all queues.
 FRAME_RUNS_MAX: Final = 2_000
 FRAME_MESSAGES_MAX: Final = 4_000
-FRAMES_UNDER_WAY_MAX: Final = 8
+FRAMES_IN_FLIGHT_MAX: Final = 8
 BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024  # The limit of unconfirmed bytes, beyond which `send` waits.
 HALVES_FROM: Final = 1_000  # With fewer unconfirmed messages, one frame is faster than two.
 _PATH: Final = "/sybline.v1.Streams/Publish"
@@ -279,7 +279,7 @@ class Publisher:
 
     def _take_frame(self) -> Frame | None:
         """Return the next frame to send, or None if there is none or it must wait for a confirm."""
-        if self._full and len(self._sent) < FRAMES_UNDER_WAY_MAX:
+        if self._full and len(self._sent) < FRAMES_IN_FLIGHT_MAX:
             if self._sent and (_is_oversized(self._full[0]) or _is_oversized(self._sent[0])):
                 return None
             frame = self._full.popleft()
@@ -429,7 +429,7 @@ class Publisher:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.
                 connection.status.note_lost(connection.address_of(session.channel), "a publish timed out")
-                connection.move_on(session.channel)
+                connection.fail_over(session.channel)
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
@@ -440,7 +440,7 @@ class Publisher:
             else:
                 connection.status.probe_soon()  # a proxy may have closed the idle stream
         else:
-            connection.move_on(session.channel)
+            connection.fail_over(session.channel)
 
     async def _stream(self, session: SessionChannel) -> None:
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
@@ -449,7 +449,7 @@ class Publisher:
         )
         call = self._call = open_stream(metadata=session.metadata)
         try:
-            await converse(call, self._read(call, self._producer), self._write(call, self._producer))
+            await run_duplex(call, self._read(call, self._producer), self._write(call, self._producer))
         finally:
             self._call = None
 

@@ -9,7 +9,7 @@ import grpc
 from sybline.client.connection import CALL_S
 
 
-async def converse(call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
+async def run_duplex(call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
     """Read and write a stream until it has ended.
 
     Raises:

@@ -18,8 +18,8 @@ from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
 from sybline.client.errors import BrokerError, UnavailableError
 from sybline.client.message import Message
-from sybline.client.streams import converse
-from sybline.client.supply import Supply
+from sybline.client.prefetch import Prefetch
+from sybline.client.streams import run_duplex
 from sybline.client.timeouts import wait_limit_s
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
@@ -45,8 +45,8 @@ class Subscription:
         self._prefetch_bytes = prefetch_bytes
         self._connection = connection
         self.queue = queue
-        self._prefetch = Supply(prefetch)
-        self._has_some = asyncio.Event()
+        self._prefetch = Prefetch(prefetch)
+        self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
         self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
         self._has_served = False
@@ -73,17 +73,19 @@ class Subscription:
             raise self._error
         if self.is_stopped or self._closing.is_set():
             raise StopAsyncIteration
-        self._has_some.clear()
-        await self._has_some.wait()
+        self._wakeup.clear()
+        await self._wakeup.wait()
 
-    def expect(self, in_work: int) -> None:
+    def expect(self, in_progress: int) -> None:
         """Raise the adaptive prefetch to the number of messages that the program handles concurrently."""
-        self._prefetch.expect(in_work)
+        self._prefetch.expect(in_progress)
         self._apply_prefetch()
 
-    def lack(self) -> None:
+    def on_starved(self) -> None:
         """Adapt the prefetch, because the program wants a message and none is buffered."""
-        self._prefetch.lack(sum(stream.in_work for stream in self._streams), asyncio.get_running_loop().time())
+        self._prefetch.on_starved(
+            sum(stream.in_progress for stream in self._streams), asyncio.get_running_loop().time()
+        )
         self._apply_prefetch()
 
     def set_prefetch(self, prefetch: int) -> None:
@@ -96,11 +98,11 @@ class Subscription:
         for stream in self._streams:
             if stream.prefetch != prefetch and not stream.is_ending.is_set():
                 stream.prefetch = prefetch
-                stream.has_news.set()
+                stream.has_pending.set()
 
     def _free_prefetch(self) -> int:
         """Return the prefetch of the newest stream. Unacked messages of the streams before it count as well."""
-        held = sum(stream.unanswered for stream in self._streams if stream.is_ending.is_set())
+        held = sum(stream.unacked for stream in self._streams if stream.is_ending.is_set())
         return max(0, self._prefetch.messages - held)
 
     def stop(self) -> None:
@@ -108,7 +110,7 @@ class Subscription:
         self.is_stopped = True
         self.messages.clear()
         self.set_prefetch(0)
-        self._has_some.set()
+        self._wakeup.set()
 
     def check_connection(self) -> None:
         """Raise UnavailableError if the cluster is unreachable, in which case a silent queue may not be empty."""
@@ -117,7 +119,7 @@ class Subscription:
             text = f"no message came in time, and no member is reachable: {status.last_failure}"
             raise UnavailableError(text, "UNAVAILABLE", retryable=True)
 
-    async def send_answers(self) -> None:
+    async def send_pending_acks(self) -> None:
         """Yield to the event loop, a few times at most, until the pending acks have been sent."""
         for _ in range(_TURNS_MAX):
             await asyncio.sleep(0)
@@ -152,12 +154,12 @@ class Subscription:
         """Send pending acks and close all streams."""
         self._closing.set()
         self.messages.clear()  # Their streams end now, so they could not be acked.
-        self._has_some.set()
+        self._wakeup.set()
         tasks = [*self._streams.values(), *filter(None, (self._task,))]
         if self._task is not None:
             self._task.cancel()
         for stream, serving in self._streams.items():
-            stream.has_news.set()
+            stream.has_pending.set()
             if not stream.is_open:
                 serving.cancel()
         if tasks:
@@ -194,7 +196,7 @@ class Subscription:
                 pause_s = PAUSE_S[0]
                 continue
             serving.result()
-            if stream.has_brought or clock() - began_s > PAUSE_S[1]:  # It worked, or failed slowly.
+            if stream.has_delivered or clock() - began_s > PAUSE_S[1]:  # It worked, or failed slowly.
                 pause_s = PAUSE_S[0]
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S[1])
@@ -211,7 +213,7 @@ class Subscription:
             self._closing.set()  # by `close`, or by the end of the event loop
         else:
             self._error = task.exception()
-        self._has_some.set()
+        self._wakeup.set()
 
     async def _serve(self, stream: ConsumeStream) -> None:
         """Open a stream and receive its messages until it ends.
@@ -233,7 +235,9 @@ class Subscription:
         stream.is_open = self._has_served = True
         first = pb.ConsumeRequest(queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes)
         try:
-            await converse(call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch))
+            await run_duplex(
+                call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch)
+            )
         except grpc.aio.AioRpcError as error:
             self._connection.recover(session, error)
         finally:
@@ -250,21 +254,21 @@ class Subscription:
             else:
                 self._connection.status.note_response()
             if response.ending:
-                self._connection.move_on(session.channel)
+                self._connection.fail_over(session.channel)
                 stream.is_ending.set()
-                stream.has_news.set()
+                stream.has_pending.set()
 
     def _take(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
         now_s = asyncio.get_running_loop().time()
-        for first, count, size, facts in read_rows(response):
+        for first, count, size, info in read_rows(response):
             for number in range(first, first + count):
-                self.messages.append(Message(stream, number, bodies[at : at + size], facts))
+                self.messages.append(Message(stream, number, bodies[at : at + size], info))
                 at += size
-            stream.unanswered += count
+            stream.unacked += count
             self._prefetch.on_delivery(count, now_s)
-        stream.has_brought = True
-        self._has_some.set()
+        stream.has_delivered = True
+        self._wakeup.set()
 
 
 _abandoned: set["asyncio.Task[None]"] = set()  # The loop holds only weak references to tasks.

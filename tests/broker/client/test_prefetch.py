@@ -1,21 +1,21 @@
 """How many messages a program gets that says no number."""
 
-from sybline.client.supply import PREFETCH, Supply
+from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX, Prefetch
 
 
-def handle(supply: Supply, *, each_s: float, rounds: int) -> int:
+def handle(supply: Prefetch, *, each_s: float, rounds: int) -> int:
     """Let a program handle all that it may have, so many times, and return how many messages it may have then."""
     now_s = 0.0
     for _ in range(rounds):
         supply.on_delivery(supply.messages, now_s)
         now_s += supply.messages * each_s
-        supply.lack(0, now_s)
+        supply.on_starved(0, now_s)
     return supply.messages
 
 
 def test_a_quick_program_gets_a_supply_and_a_slow_one_a_message_at_a_time() -> None:
-    supply = Supply(None)
+    supply = Prefetch(None)
     assert handle(supply, each_s=0.06, rounds=10) == 1
-    assert handle(supply, each_s=0.0001, rounds=10) == PREFETCH
+    assert handle(supply, each_s=0.0001, rounds=10) == ADAPTIVE_PREFETCH_MAX
     assert handle(supply, each_s=1.0, rounds=10) == 1
-    assert handle(Supply(7), each_s=0.0001, rounds=10) == 7
+    assert handle(Prefetch(7), each_s=0.0001, rounds=10) == 7

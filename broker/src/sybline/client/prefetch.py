@@ -6,17 +6,19 @@ work from idle ones.
 
 from typing import Final
 
-SUPPLY_S: Final = 0.05  # Seconds of work to keep buffered, unless the program handles more messages concurrently.
-PREFETCH: Final = 100  # The upper bound of the adaptive prefetch.
+TARGET_BUFFER_S: Final = (
+    0.05  # Seconds of work to keep buffered, unless the program handles more messages concurrently.
+)
+ADAPTIVE_PREFETCH_MAX: Final = 100  # The upper bound of the adaptive prefetch.
 
 
-class Supply:
+class Prefetch:
     """The prefetch of one consumer."""
 
     def __init__(self, prefetch: int | None) -> None:
         """`prefetch` is the program's explicit value, or None for an adaptive one."""
         self.messages = self._min = prefetch or 1
-        self._max = prefetch or PREFETCH
+        self._max = prefetch or ADAPTIVE_PREFETCH_MAX
         self._delivered = 0  # Messages delivered since the buffer last ran empty.
         self._first_delivery_s = 0.0
 
@@ -24,9 +26,9 @@ class Supply:
         """Set an explicit prefetch."""
         self.messages = self._min = self._max = messages
 
-    def expect(self, in_work: int) -> None:
+    def expect(self, in_progress: int) -> None:
         """Raise the prefetch to the number of messages handled concurrently, unless an explicit one is lower."""
-        self._min = max(self._min, min(in_work, self._max))
+        self._min = max(self._min, min(in_progress, self._max))
         self.messages = max(self.messages, self._min)
 
     def on_delivery(self, messages: int, now_s: float) -> None:
@@ -35,20 +37,20 @@ class Supply:
             self._first_delivery_s = now_s
         self._delivered += messages
 
-    def lack(self, in_work: int, now_s: float) -> None:
+    def on_starved(self, in_progress: int, now_s: float) -> None:
         """Adapt the prefetch, because the program wants a message and none is buffered.
 
-        `in_work` is the number of its unacked messages. The prefetch doubles if all of it is in progress, or if it
+        `in_progress` is the number of its unacked messages. The prefetch doubles if all of it is in progress, or if it
         lasts less than TARGET_BUFFER_S.
         """
         wanted = self.messages
-        if in_work:
-            wanted *= 2 if in_work >= wanted else 1
+        if in_progress:
+            wanted *= 2 if in_progress >= wanted else 1
         elif self._delivered:
             lasts_s = (now_s - self._first_delivery_s) / self._delivered * wanted
             self._delivered = 0
-            if lasts_s < SUPPLY_S:
+            if lasts_s < TARGET_BUFFER_S:
                 wanted *= 2
-            elif lasts_s > 4 * SUPPLY_S:
+            elif lasts_s > 4 * TARGET_BUFFER_S:
                 wanted //= 2
         self.messages = min(max(wanted, self._min), self._max)
