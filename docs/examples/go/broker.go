@@ -26,7 +26,7 @@ type Broker struct {
 
 func connect(ctx context.Context, address, username, password string) (*Broker, error) {
 	connection, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		// Notices a machine that lost its power. Members disconnect clients that ask more often than every 10 s.
+		// Keepalive pings detect a dead machine. Members disconnect clients that ping more often than every 10 s.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}))
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (b *Broker) login(ctx context.Context) error {
 	return nil
 }
 
-// signed returns a context for calls and streams of this session.
+// signed returns a context that authenticates calls and streams with this session.
 func (b *Broker) signed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+b.token)
 }
@@ -65,9 +65,9 @@ func (b *Broker) close() {
 	b.connection.Close()
 }
 
-// next is called when a stream has failed. It returns an error if another one would fail as well.
+// next prepares a retry after a stream has failed. It returns an error if the failure is not retryable.
 func (b *Broker) next(ctx context.Context, err error) error {
-	if status.Code(err) == codes.Unauthenticated { // the session has ended
+	if status.Code(err) == codes.Unauthenticated { // the session has expired
 		err = b.login(ctx)
 	}
 	switch status.Code(err) {

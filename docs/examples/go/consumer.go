@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	prefetch          = 100             // unacked messages; 1 if each takes long, because the others have to wait for it
-	keepaliveInterval = 5 * time.Second // proxies close a stream that is silent, as it is while a handler works
+	prefetch          = 100             // maximum unacked messages; use 1 for slow handlers
+	keepaliveInterval = 5 * time.Second // proxies close idle streams, such as during a slow handler
 )
 
-// consume hands messages to a function until ctx is done.
+// consume passes messages to a handler until ctx is done.
 func (b *Broker) consume(ctx context.Context, queue string, handle func([]byte) error) error {
 	for ctx.Err() == nil {
 		err := b.receive(ctx, queue, handle)
 		if ctx.Err() != nil {
-			return err // if there is one, the last answers may be lost: their messages come again
+			return err // after an error, the last acks may be lost and their messages redelivered
 		}
 		if err := b.next(ctx, err); err != nil {
 			return err
@@ -29,9 +29,9 @@ func (b *Broker) consume(ctx context.Context, queue string, handle func([]byte) 
 	return nil
 }
 
-// receive consumes by one stream, until that or ctx ends. It returns nil if all answers are stored.
+// receive consumes from one stream until it or ctx ends. It returns nil if all acks are stored.
 func (b *Broker) receive(ctx context.Context, queue string, handle func([]byte) error) error {
-	// A cancelled stream is a failed attempt for each message that is here. So the end of ctx does not cancel it.
+	// Cancelling a stream counts as a failed attempt for each unacked message, so ctx does not cancel it.
 	open, cancel := context.WithCancel(b.signed(context.WithoutCancel(ctx)))
 	defer cancel()
 	stream, err := b.streams.Consume(open)
@@ -74,11 +74,11 @@ func (b *Broker) receive(ctx context.Context, queue string, handle func([]byte) 
 			if len(response.Ids) > 0 {
 				send(answer(ctx, response, handle))
 			}
-			isOpen = !response.Ending // no further message comes on this stream
+			isOpen = !response.Ending // the member is draining this stream
 		}
 	}
 	stopKeepalives()
-	stream.CloseSend() // members give other consumers what has no answer, and not as failed
+	stream.CloseSend() // unacked messages are requeued without a failed attempt
 	for range responses {
 	}
 	return failure
@@ -100,13 +100,13 @@ func every(interval time.Duration, call func()) func() {
 	return sync.OnceFunc(func() { stop <- struct{}{} })
 }
 
-// answer handles the messages of a response, and asks for as many further ones.
+// answer handles a response's messages, and returns their acks and nacks with credit for as many more.
 func answer(ctx context.Context, response *sybline.ConsumeResponse, handle func([]byte) error) *sybline.ConsumeRequest {
 	request := &sybline.ConsumeRequest{Done: &sybline.MessageRanges{}, Returned: &sybline.MessageRanges{}}
 	bodies := response.Bodies
 	for row, id := range response.Ids {
 		count := uint32(1)
-		if len(response.Counts) > 0 { // a column is left out if all its values are the usual one
+		if len(response.Counts) > 0 { // a column is omitted if all its values are the default
 			count = response.Counts[row]
 		}
 		for ; count > 0 && ctx.Err() == nil; count-- {
@@ -125,7 +125,7 @@ func answer(ctx context.Context, response *sybline.ConsumeResponse, handle func(
 	return request
 }
 
-// add appends a message, to the last range if it is the next one there.
+// add appends a message id, extending the last range if possible.
 func add(ranges *sybline.MessageRanges, id uint64) {
 	last := len(ranges.Ids) - 1
 	if last >= 0 && ranges.Ids[last]+uint64(ranges.Counts[last]) == id {

@@ -47,6 +47,6 @@ func run(ctx context.Context) error {
 		if handled%1_000 == 0 {
 			fmt.Println("handled", handled)
 		}
-		return nil // an error gives the message back, as a failed attempt
+		return nil // returning an error nacks the message
 	})
 }

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	frameBytes    = 256 << 10 // of bodies; members refuse frames above 4 MiB
+	frameBytes    = 256 << 10 // of bodies; members reject frames above 4 MiB
 	frameMessages = 2_000
-	framesAhead   = 8 // sent and not confirmed yet
+	framesAhead   = 8 // maximum unconfirmed frames in flight
 )
 
-// Publisher stores each message once, whatever breaks meanwhile. Keep one for as long as the program runs.
+// Publisher publishes with confirms, and its retries are deduplicated. Keep one for the program's lifetime.
 type Publisher struct {
 	broker  *Broker
-	name    []byte                    // by which members know the messages of this publisher
-	last    uint64                    // number of the last message
-	waiting []*sybline.PublishRequest // frames without a confirm
+	name    []byte                    // producer id, for deduplication
+	last    uint64                    // last sequence number
+	waiting []*sybline.PublishRequest // unconfirmed frames
 	refused error
 }
 
@@ -34,7 +34,7 @@ func newPublisher(broker *Broker) *Publisher {
 	return p
 }
 
-// rename counts the messages without a confirm from 1 on, under a new name.
+// rename switches to a new producer id, and renumbers the unconfirmed messages from 1.
 func (p *Publisher) rename() {
 	p.name, p.last = []byte(rand.Text()), 0
 	for _, frame := range p.waiting {
@@ -44,7 +44,7 @@ func (p *Publisher) rename() {
 }
 
 // publish returns nil when all messages are stored: fsynced on a majority of members. After an error it is unknown
-// which of them are, and this publisher is of no more use.
+// which of them are, and this publisher must not be used again.
 func (p *Publisher) publish(ctx context.Context, key string, bodies [][]byte) error {
 	var frame *sybline.PublishRequest
 	for _, body := range bodies {
@@ -61,7 +61,7 @@ func (p *Publisher) publish(ctx context.Context, key string, bodies [][]byte) er
 			return ctx.Err()
 		}
 		err := p.send(ctx)
-		if status.Code(err) == codes.Aborted { // members forget a publisher that was silent for a day
+		if status.Code(err) == codes.Aborted { // members forget a producer that was idle for a day
 			p.rename()
 		}
 		if err := p.broker.next(ctx, err); err != nil {
@@ -73,7 +73,7 @@ func (p *Publisher) publish(ctx context.Context, key string, bodies [][]byte) er
 	return refused
 }
 
-// send opens a stream and sends every frame that has no confirm, unchanged: members know it by its number.
+// send opens a stream and sends every unconfirmed frame, unchanged, so that members can deduplicate it.
 func (p *Publisher) send(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(p.broker.signed(ctx))
 	defer cancel()
@@ -86,9 +86,9 @@ func (p *Publisher) send(ctx context.Context) error {
 			sent++
 			continue
 		}
-		response, err := stream.Recv() // after a Send that failed, this tells why
+		response, err := stream.Recv() // after a failed Send, this returns the reason
 		if err == io.EOF {
-			return nil // the member ended the stream, because it stops or the connection is old
+			return nil // the member ended the stream, because it is shutting down or the connection is old
 		}
 		if err != nil {
 			return err

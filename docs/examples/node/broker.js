@@ -18,13 +18,13 @@ export class Broker {
   constructor(address, username, password) {
     this.credentials = { username, password };
     const options = {
-      // Notices a machine that lost its power. Members disconnect clients that ask more often than every 10 s.
+      // Keepalive pings detect a dead machine. Members disconnect clients that ping more often than every 10 s.
       'grpc.keepalive_time_ms': 15_000,
       'grpc.keepalive_timeout_ms': 5_000,
     };
     this.calls = new MQ.MQEndpoints(address, grpc.credentials.createInsecure(), options);
     this.streams = new sybline.v1.Streams(address, grpc.credentials.createInsecure(), options);
-    this.metadata = new grpc.Metadata(); // shows the session, in each call and stream
+    this.metadata = new grpc.Metadata(); // authenticates every call and stream
   }
 
   async login() {
@@ -33,7 +33,7 @@ export class Broker {
     this.metadata.set('authorization', `Bearer ${headers.get('syb-token')[0]}`);
   }
 
-  /** Make a call, and return the headers of its answer. */
+  /** Make a call, and return its response headers. */
   call(method, request) {
     return new Promise((resolve, reject) => {
       let headers;
@@ -43,10 +43,10 @@ export class Broker {
     });
   }
 
-  /** Call this when a stream has failed. It throws if another one would fail as well. */
+  /** Prepare a retry after a stream has failed. Throws if the failure is not retryable. */
   async next(error) {
     let failure = error;
-    if (error.code === grpc.status.UNAUTHENTICATED) { // the session has ended
+    if (error.code === grpc.status.UNAUTHENTICATED) { // the session has expired
       failure = await this.login().catch((refused) => refused);
       if (!failure) return;
     }

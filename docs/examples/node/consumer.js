@@ -1,19 +1,19 @@
-const PREFETCH = 100; // unacked messages; 1 if each takes long, because the others have to wait for it
-const KEEPALIVE_MS = 5_000; // proxies close a stream that is silent, as it is while a handler works
+const PREFETCH = 100; // maximum unacked messages; use 1 for slow handlers
+const KEEPALIVE_MS = 5_000; // proxies close idle streams, such as during a slow handler
 
-/** Hand messages to a function until `signal` aborts. */
+/** Pass messages to a handler until `signal` aborts. */
 export async function consume(broker, queue, signal, handle) {
   while (!signal.aborted) {
     try {
       await receive(broker, queue, signal, handle);
     } catch (error) {
-      if (signal.aborted) throw error; // the last answers may be lost: their messages come again
+      if (signal.aborted) throw error; // the last acks may be lost and their messages redelivered
       await broker.next(error);
     }
   }
 }
 
-/** Consume by one stream. It ends well when all answers are stored. */
+/** Consume from one stream. A normal return means that all acks are stored. */
 async function receive(broker, queue, signal, handle) {
   const stream = broker.streams.consume(broker.metadata);
   let isBusy = false;
@@ -23,7 +23,7 @@ async function receive(broker, queue, signal, handle) {
   try {
     stream.write({ queue, credit: PREFETCH });
     for await (const response of stream) {
-      if (stream.writableEnded) continue; // members give other consumers what has no answer, and not as failed
+      if (stream.writableEnded) continue; // unacked messages are requeued without a failed attempt
       isBusy = true;
       if (response.ids.length > 0) stream.write(await answer(response, signal, handle));
       isBusy = false;
@@ -35,12 +35,12 @@ async function receive(broker, queue, signal, handle) {
   }
 }
 
-/** Handle the messages of a response, and ask for as many further ones. */
+/** Handle a response's messages, ack or nack them, and grant credit for as many more. */
 async function answer({ ids, counts, sizes, bodies }, signal, handle) {
   const request = { credit: 0, done: { ids: [], counts: [] }, returned: { ids: [], counts: [] } };
   let at = 0;
   for (const [row, first] of ids.entries()) {
-    const count = counts[row] ?? 1; // a column is left out if all its values are the usual one
+    const count = counts[row] ?? 1; // a column is omitted if all its values are the default
     for (let place = 0; place < count && !signal.aborted; place += 1) {
       const body = bodies.subarray(at, at + sizes[row]);
       at += body.length;
@@ -57,7 +57,7 @@ async function answer({ ids, counts, sizes, bodies }, signal, handle) {
   return request;
 }
 
-/** Append a message, to the last range if it is the next one there. */
+/** Append a message id, extending the last range if possible. */
 function add({ ids, counts }, id) {
   const last = ids.length - 1;
   if (last >= 0 && ids[last].add(counts[last]).equals(id)) {

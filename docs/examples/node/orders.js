@@ -19,7 +19,7 @@ console.log('published', orders.length);
 
 let handled = 0;
 await consume(broker, 'orders', stopping.signal, async (order) => {
-  // An error that is thrown here gives the message back, as a failed attempt.
+  // If the handler throws, the message is nacked.
   handled += 1;
   if (handled % 1_000 === 0) console.log('handled', handled);
 });

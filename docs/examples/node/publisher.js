@@ -1,23 +1,23 @@
 import { randomBytes } from 'node:crypto';
 import grpc from '@grpc/grpc-js';
 
-const FRAME_BYTES = 256 * 1024; // of bodies; members refuse frames above 4 MiB
+const FRAME_BYTES = 256 * 1024; // of bodies; members reject frames above 4 MiB
 const FRAME_MESSAGES = 2_000;
-const FRAMES_AHEAD = 8; // sent and not confirmed yet: so much a stream may have to buffer
+const FRAMES_AHEAD = 8; // maximum unconfirmed frames in flight
 
-/** Stores each message once, whatever breaks meanwhile. Keep one for as long as the program runs. */
+/** Publishes with confirms, and its retries are deduplicated. Keep one for the program's lifetime. */
 export class Publisher {
   constructor(broker) {
     this.broker = broker;
-    this.waiting = []; // frames without a confirm
+    this.waiting = []; // unconfirmed frames
     this.refusals = [];
     this.rename();
   }
 
-  /** Count the messages without a confirm from 1 on, under a new name. */
+  /** Switch to a new producer id, and renumber the unconfirmed messages from 1. */
   rename() {
-    this.name = randomBytes(16); // by which members know the messages of this publisher
-    this.last = 0; // number of the last message
+    this.name = randomBytes(16); // producer id, for deduplication
+    this.last = 0; // last sequence number
     for (const frame of this.waiting) {
       frame.producer = this.name;
       frame.sequence = this.last + 1;
@@ -27,7 +27,7 @@ export class Publisher {
 
   /**
    * Return when all messages are stored: fsynced on a majority of members. After an error it is unknown which of them
-   * are, and this publisher is of no more use.
+   * are, and this publisher must not be used again.
    */
   async publish(key, bodies) {
     let frame;
@@ -47,7 +47,7 @@ export class Publisher {
       try {
         await this.send();
       } catch (error) {
-        if (error.code === grpc.status.ABORTED) this.rename(); // members forget a publisher that was silent for a day
+        if (error.code === grpc.status.ABORTED) this.rename(); // members forget a producer that was idle for a day
         await this.broker.next(error);
       }
     }
@@ -55,7 +55,7 @@ export class Publisher {
     if (refusals.length) throw new Error(refusals.join('; '));
   }
 
-  /** Open a stream and send every frame that has no confirm, unchanged: members know it by its number. */
+  /** Open a stream and send every unconfirmed frame, unchanged, so that members can deduplicate it. */
   async send() {
     const stream = this.broker.streams.publish(this.broker.metadata);
     let sent = 0;

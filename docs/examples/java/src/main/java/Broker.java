@@ -21,11 +21,11 @@ final class Broker implements AutoCloseable {
 
   private final ManagedChannel channel;
   private final Credentials credentials;
-  private final Metadata session = new Metadata(); // shows the session, in each call and stream
+  private final Metadata session = new Metadata(); // authenticates every call and stream
 
   Broker(String address, String username, String password) throws StatusException {
     channel = Grpc.newChannelBuilder(address, InsecureChannelCredentials.create())
-        // Notices a machine that lost its power. Members disconnect clients that ask more often than every 10 s.
+        // Keepalive pings detect a dead machine. Members disconnect clients that ping more often than every 10 s.
         .keepAliveTime(15, SECONDS).keepAliveTimeout(5, SECONDS)
         .build();
     credentials = Credentials.newBuilder().setUsername(username).setPassword(password).build();
@@ -51,10 +51,10 @@ final class Broker implements AutoCloseable {
         .withInterceptors(MetadataUtils.newAttachHeadersInterceptor(session));
   }
 
-  /** Call this when a stream has failed. It throws if another one would fail as well. */
+  /** Prepare a retry after a stream has failed. Throws if the failure is not retryable. */
   void next(StatusException error) throws StatusException, InterruptedException {
     var status = error.getStatus();
-    if (status.getCode() == Status.Code.UNAUTHENTICATED) { // the session has ended
+    if (status.getCode() == Status.Code.UNAUTHENTICATED) { // the session has expired
       try {
         login();
         return;

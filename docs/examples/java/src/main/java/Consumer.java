@@ -9,14 +9,14 @@ import sybline.v1.StreamsOuterClass.ConsumeRequest;
 import sybline.v1.StreamsOuterClass.ConsumeResponse;
 import sybline.v1.StreamsOuterClass.MessageRanges;
 
-/** Hands the messages of a queue to a function. */
+/** Passes the messages of a queue to a handler. */
 final class Consumer {
-  private static final int PREFETCH = 100; // unacked messages; 1 if each takes long, because the others have to wait for it
-  private static final int KEEPALIVE_S = 5; // proxies close a stream that is silent, as it is while a handler works
+  private static final int PREFETCH = 100; // maximum unacked messages; use 1 for slow handlers
+  private static final int KEEPALIVE_S = 5; // proxies close idle streams, such as during a slow handler
 
   private Consumer() { }
 
-  /** What a program does with a message. */
+  /** Handles one message. */
   interface Handler {
     void handle(ByteString body) throws Exception;
   }
@@ -28,14 +28,14 @@ final class Consumer {
         receive(broker, queue, isStopping, handler);
       } catch (StatusException error) {
         if (isStopping.get()) {
-          throw error; // the last answers may be lost: their messages come again
+          throw error; // the last acks may be lost and their messages redelivered
         }
         broker.next(error);
       }
     }
   }
 
-  /** Consume by one stream. It ends well when all answers are stored. */
+  /** Consume from one stream. A normal return means that all acks are stored. */
   private static void receive(Broker broker, String queue, AtomicBoolean isStopping, Handler handler)
       throws StatusException, InterruptedException {
     var stream = broker.streams().consume();
@@ -56,14 +56,14 @@ final class Consumer {
         if (response.getIdsCount() > 0) {
           write(stream, answer(response, isStopping, handler));
         }
-        isEnding = response.getEnding(); // no further message comes on this stream
+        isEnding = response.getEnding(); // the member is draining this stream
       }
     } finally {
       keepalives.interrupt();
       keepalives.join();
     }
     stream.halfClose();
-    while (stream.read() != null) { } // members give other consumers what has no answer, and not as failed
+    while (stream.read() != null) { } // unacked messages are requeued without a failed attempt
   }
 
   private static void sendKeepalives(BlockingClientCall<ConsumeRequest, ConsumeResponse> stream) {
@@ -84,14 +84,14 @@ final class Consumer {
     }
   }
 
-  /** Handle the messages of a response, and ask for as many further ones. */
+  /** Handle a response's messages, ack or nack them, and grant credit for as many more. */
   private static ConsumeRequest answer(ConsumeResponse response, AtomicBoolean isStopping, Handler handler) {
     var done = MessageRanges.newBuilder();
     var returned = MessageRanges.newBuilder();
     int messages = 0;
     int at = 0;
     for (int row = 0; row < response.getIdsCount(); row++) {
-      int count = response.getCountsCount() == 0 ? 1 : response.getCounts(row); // left out if all are 1
+      int count = response.getCountsCount() == 0 ? 1 : response.getCounts(row); // omitted if all are 1
       for (int place = 0; place < count && !isStopping.get(); place++) {
         var body = response.getBodies().substring(at, at + response.getSizes(row));
         at += body.size();
@@ -108,7 +108,7 @@ final class Consumer {
     return ConsumeRequest.newBuilder().setCredit(messages).setDone(done).setReturned(returned).build();
   }
 
-  /** Append a message, to the last range if it is the next one there. */
+  /** Append a message id, extending the last range if possible. */
   private static void add(MessageRanges.Builder ranges, long id) {
     int last = ranges.getIdsCount() - 1;
     if (last >= 0 && ranges.getIds(last) + ranges.getCounts(last) == id) {

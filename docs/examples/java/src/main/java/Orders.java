@@ -30,7 +30,7 @@ public final class Orders {
       new Publisher(broker).publish("orders", orders);
       System.out.println("published " + orders.size());
 
-      // An exception that the function throws gives the message back, as a failed attempt.
+      // If the handler throws, the message is nacked.
       Consumer.consume(broker, "orders", isStopping, order -> {
         handled++;
         if (handled % 1_000 == 0) {

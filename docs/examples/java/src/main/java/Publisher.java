@@ -9,24 +9,24 @@ import java.util.UUID;
 import sybline.v1.StreamsOuterClass.PublishRefusal;
 import sybline.v1.StreamsOuterClass.PublishRequest;
 
-/** Stores each message once, whatever breaks meanwhile. Keep one for as long as the program runs. */
+/** Publishes with confirms, and its retries are deduplicated. Keep one for the program's lifetime. */
 final class Publisher {
-  private static final int FRAME_BYTES = 256 * 1024; // of bodies; members refuse frames above 4 MiB
+  private static final int FRAME_BYTES = 256 * 1024; // of bodies; members reject frames above 4 MiB
   private static final int FRAME_MESSAGES = 2_000;
-  private static final int FRAMES_AHEAD = 8; // sent and not confirmed yet
+  private static final int FRAMES_AHEAD = 8; // maximum unconfirmed frames in flight
 
   private final Broker broker;
-  private final Deque<PublishRequest.Builder> waiting = new ArrayDeque<>(); // frames without a confirm
+  private final Deque<PublishRequest.Builder> waiting = new ArrayDeque<>(); // unconfirmed frames
   private final List<PublishRefusal> refusals = new ArrayList<>();
-  private ByteString name; // by which members know the messages of this publisher
-  private long last; // number of the last message
+  private ByteString name; // producer id, for deduplication
+  private long last; // last sequence number
 
   Publisher(Broker broker) {
     this.broker = broker;
     rename();
   }
 
-  /** Count the messages without a confirm from 1 on, under a new name. */
+  /** Switch to a new producer id, and renumber the unconfirmed messages from 1. */
   private void rename() {
     name = ByteString.copyFromUtf8(UUID.randomUUID().toString());
     last = 0;
@@ -38,7 +38,7 @@ final class Publisher {
 
   /**
    * Return when all messages are stored: fsynced on a majority of members. After an exception it is unknown which of them
-   * are, and this publisher is of no more use.
+   * are, and this publisher must not be used again.
    */
   void publish(String key, Iterable<ByteString> bodies) throws StatusException, InterruptedException {
     PublishRequest.Builder frame = null;
@@ -56,7 +56,7 @@ final class Publisher {
         send();
       } catch (StatusException error) {
         if (error.getStatus().getCode() == Status.Code.ABORTED) {
-          rename(); // members forget a publisher that was silent for a day
+          rename(); // members forget a producer that was idle for a day
         }
         broker.next(error);
       }
@@ -68,7 +68,7 @@ final class Publisher {
     }
   }
 
-  /** Open a stream and send every frame that has no confirm, unchanged: members know it by its number. */
+  /** Open a stream and send every unconfirmed frame, unchanged, so that members can deduplicate it. */
   private void send() throws StatusException, InterruptedException {
     var stream = broker.streams().publish();
     var unsent = new ArrayDeque<>(waiting);
@@ -79,7 +79,7 @@ final class Publisher {
       }
       var response = stream.read();
       if (response == null) {
-        return; // the member ended the stream, because it stops or the connection is old
+        return; // the member ended the stream, because it is shutting down or the connection is old
       }
       refusals.addAll(response.getRefusalsList()); // the other messages of their frame are stored
       while (!waiting.isEmpty() && waiting.element().getSequence() <= response.getConfirmed()) {
