@@ -1,1 +1,1 @@
-"""The Kubernetes operator of Sybline: turns a SyblineCluster into a cluster of members, and keeps it one."""
+"""The Kubernetes operator of Sybline, which reconciles SyblineCluster resources into running clusters."""

@@ -1,4 +1,4 @@
-"""`sybline-operator`: run the operator, or print the resource definition."""
+"""`sybline-operator`: run the operator, or print the CRD."""
 
 import argparse
 import asyncio
@@ -56,7 +56,7 @@ def main() -> int:
 
 
 def _run(arguments: argparse.Namespace) -> int:
-    # gRPC writes lines of its own for each handshake that fails; it reads this when it is imported.
+    # gRPC logs every failed handshake itself. It reads this variable on import.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     from sybline.telemetry.logging import configure_logging
     from sybline_operator.process.lease import Candidate
@@ -66,7 +66,7 @@ def _run(arguments: argparse.Namespace) -> int:
     if arguments.log_level != "debug":
         for name in ("kopf.objects", "kopf.activities"):  # one line for each event of each object
             logging.getLogger(name).setLevel(logging.WARNING)
-    # In a pod, this is the pod's name, so that a restarted container continues with the Lease at once.
+    # In a pod, the identity is the pod's name, so that a restarted container resumes its Lease at once.
     identity = os.environ.get("POD_NAME") or f"{socket.gethostname()}-{os.getpid()}"
     namespace = os.environ.get("POD_NAMESPACE") or next(iter(arguments.namespace), "default")
     settings = Settings(

@@ -1,7 +1,7 @@
-"""Named points at which a test ends the operator as a power cut would: at once, without any clean-up.
+"""Named points at which a test kills the operator without any cleanup.
 
-SYBLINE_OPERATOR_CRASH_AT=NAME ends it when the point is reached for the first time, NAME:N for the N-th time. Without
-the variable, `reach` does nothing.
+SYBLINE_OPERATOR_CRASH_AT=NAME exits when the point is first reached, and NAME:N at the N-th time. Without the variable,
+`reach` does nothing.
 """
 
 import os
@@ -11,14 +11,14 @@ from threading import Lock
 from typing import Final
 
 VARIABLE: Final = "SYBLINE_OPERATOR_CRASH_AT"
-EXIT_STATUS: Final = 86  # no other end of the operator has this status
+EXIT_STATUS: Final = 86  # The operator uses this status for nothing else.
 
 _reached: Counter[str] = Counter()
 _lock = Lock()
 
 
 def reach(name: str) -> None:
-    """End the process here if the variable asks for it."""
+    """Exit the process if the variable names this point."""
     wanted, _, times = os.environ.get(VARIABLE, "").partition(":")
     if wanted != name:
         return

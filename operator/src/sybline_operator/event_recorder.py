@@ -1,8 +1,7 @@
-"""Reports steps and refusals: as events of the resource, as metrics and in the log.
+"""Reports steps and refusals as Kubernetes events, metrics and log lines.
 
-A refusal is reported once, when it becomes the reason of a condition. The stored conditions show which refusals were
-reported before. If an event cannot be written, nothing else changes. The same event has the same name, so a repeated
-one is counted.
+A refusal is reported once, when it becomes the reason of a condition; the stored conditions show which were reported
+before. Writing an event is best effort. Identical events share a name, so that repeats increment its count.
 """
 
 import hashlib
@@ -25,7 +24,7 @@ class EventRecorder:
     """Records events, metrics and log lines about one resource during one reconcile."""
 
     def __init__(self, api: KubernetesApi, metrics: Metrics, body: Json, now: Callable[[], str]) -> None:
-        """`body`: the resource at the beginning of the reconcile."""
+        """`body` is the resource as read at the start of the reconcile."""
         self._api = api
         self._metrics = metrics
         self._body = body
@@ -41,7 +40,7 @@ class EventRecorder:
         self._write("Normal", step, text)
 
     def refused(self, facts: Iterable[Fact]) -> None:
-        """Record the refusals among the conditions that are new."""
+        """Record each refusal that the stored conditions do not have yet."""
         before = self._body.get("status", {}).get("conditions", [])
         told = {condition["reason"] for condition in before}
         for fact in facts:
@@ -52,7 +51,7 @@ class EventRecorder:
                 self._write("Warning", fact.reason, fact.message)
 
     def _write(self, kind: str, reason: str, text: str) -> None:
-        """Write an event. If the same event exists, raise its count."""
+        """Create an event, or increment the count of an identical one."""
         now = self._now()
         body = event(self._body, kind, reason, text, now)
         where = (body["apiVersion"], body["kind"], body["metadata"]["namespace"])

@@ -1,4 +1,4 @@
-"""The type of a JSON object, such as an object of Kubernetes. Nothing else belongs here."""
+"""The type of a JSON object, such as a Kubernetes object."""
 
 from typing import Any, TypeAlias
 

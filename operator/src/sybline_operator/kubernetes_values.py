@@ -1,4 +1,4 @@
-"""Values as Kubernetes writes them: quantities such as "10Gi", and times (RFC 3339). Pure."""
+"""Parses Kubernetes quantities such as "10Gi", and RFC 3339 timestamps."""
 
 from datetime import datetime
 
@@ -17,7 +17,7 @@ def bytes_of(quantity: str) -> int:
 
 
 def is_more(one: str | int, other: str | int) -> bool:
-    """Return whether one quantity is more than another. They may be bytes, processors or anything else.
+    """Return whether one quantity is greater than another, in any unit.
 
     Raises:
         ValueError: one of them is not a quantity.
@@ -26,7 +26,7 @@ def is_more(one: str | int, other: str | int) -> bool:
 
 
 def lasted_s(status: Json, condition: str, value: str, now: str) -> float:
-    """Return for how many seconds a condition has had a value; 0: it has another value, or does not exist."""
+    """Return how many seconds a condition has had a value, or 0 if it is missing or has another value."""
     for told in status.get("conditions", ()):
         if told["type"] == condition and told["status"] == value:
             return seconds_between(told["lastTransitionTime"], now)
@@ -34,5 +34,5 @@ def lasted_s(status: Json, condition: str, value: str, now: str) -> float:
 
 
 def seconds_between(earlier: str, later: str) -> float:
-    """Return the seconds from one time of Kubernetes (RFC 3339) to another, never less than 0."""
+    """Return the seconds between two RFC 3339 timestamps, at least 0."""
     return max(0.0, (datetime.fromisoformat(later) - datetime.fromisoformat(earlier)).total_seconds())

@@ -1,4 +1,4 @@
-"""Every interval and bound of the operator, with its unit."""
+"""The operator's timeouts, intervals and limits."""
 
 from typing import Final
 
@@ -9,50 +9,50 @@ TRANSFER_TIMEOUT_S: Final = 10.0
 CONNECT_TIMEOUT_S: Final = 2.0
 # Hashing a password is slow on purpose, and even slower on a busy machine.
 LOGIN_TIMEOUT_S: Final = 15.0
-RECONCILE_AGAIN_S: Final = 2.0  # while a step is under way
+RECONCILE_AGAIN_S: Final = 2.0  # Requeue delay while a step is in progress.
 # Kubernetes sends no event when a member recovers or a disk has room again.
 RECONCILE_DEGRADED_S: Final = 10.0
-RECONCILE_IDLE_S: Final = 60.0  # in case a watch has missed a change
-RECONCILE_STALE_S: Final = 300.0  # without a finished reconcile the operator counts as stuck
-ERROR_BACKOFF_S: Final = 5.0  # after a reconcile that failed; doubled each time it fails again
+RECONCILE_IDLE_S: Final = 60.0  # Resync period, in case a watch has missed a change.
+RECONCILE_STALE_S: Final = 300.0  # Without a successful reconcile for this long, the operator is unready.
+ERROR_BACKOFF_S: Final = 5.0  # Initial backoff after a failed reconcile; it doubles with each failure.
 ERROR_BACKOFF_MAX_S: Final = 60.0
-WATCH_S: Final = 300  # a watch is started again after this time
-WATCH_AGAIN_S: Final = 2.0  # a watch that reported an error is started again after this time
-# Between two attempts to start a refused watch, such as one of a deleted namespace.
+WATCH_S: Final = 300  # A watch is restarted after this time.
+WATCH_AGAIN_S: Final = 2.0  # Delay before a failed watch is restarted.
+# Maximum backoff for a rejected watch, such as one of a deleted namespace.
 WATCH_RETRY_S_MAX: Final = 30.0
 LIST_TIMEOUT_S: Final = 60.0  # for kopf's requests, except watches
 STOP_S: Final = 10.0  # for the watches to end after the last reconcile; kopf waits 5 s for them
-# Reconciles at the same time. Most of the time they wait, some of them for members that never answer.
+# Concurrent reconciles. They mostly wait for I/O, some for members that never respond.
 WORKERS_MAX: Final = 32
-DEFINITION_RETRY_S: Final = 5.0  # between two checks whether the resource definition exists
+DEFINITION_RETRY_S: Final = 5.0  # Polling interval while the CRD is missing.
 # An idle connection of a probe or of Prometheus is closed after this time.
 PROBE_TIMEOUT_S: Final = 10.0
-PROBE_STOP_S: Final = 1.0  # for answers under way when the process ends
-LEASE_S: Final = 15  # a Lease that has not moved for so long may be taken
-# A holder that could not renew it for so long stops acting, well before another replica may take it.
+PROBE_STOP_S: Final = 1.0  # Grace period for HTTP responses at shutdown.
+LEASE_S: Final = 15  # A Lease that has not changed for this long has expired.
+# Renew deadline: the holder stops writing well before another replica may acquire the Lease.
 LEASE_RENEW_WITHIN_S: Final = 10.0
-LEASE_RETRY_S: Final = 2.0  # between two renewals, or attempts to take it
+LEASE_RETRY_S: Final = 2.0  # Interval between renewals, or attempts to acquire the Lease.
 LEASE_TIMEOUT_S: Final = 5.0  # for one request about the Lease
-ASKED_AT_ONCE_MAX: Final = 8  # calls to members of one cluster at the same time
+ASKED_AT_ONCE_MAX: Final = 8  # Concurrent calls to the members of one cluster.
 TLS_PROBE_TIMEOUT_S: Final = 5.0
 # Clients that mount the published CAs have them after this time, because kubelets need up to 90 s.
 TLS_CLIENTS_FOLLOW_S: Final = 120.0
-TLS_ENDING_S: Final = 864_000.0  # with less time left, a new CA needs only a quorum; the alert comes later
+TLS_ENDING_S: Final = 864_000.0  # This close to expiry, a new CA needs only a quorum. The alert fires later.
 METRICS_PAGE_BYTES_MAX: Final = 16 * 1024 * 1024
 # An outdated pod that is not ready for so long is replaced. Even a slow start takes less.
 STUCK_S: Final = 60.0
-ELECTION_S: Final = 10.0  # without a leader for longer, the status has a refusal, and there is an event
-# A silent member is noticed within the sum of the next two. Kubernetes reports a lost node only after 20 to 50 s.
+ELECTION_S: Final = 10.0  # Without a leader for longer, the status reports NoQuorum.
+# An unresponsive member is detected within the sum of the next two. Kubernetes takes 20 to 50 s.
 SILENCE_CHECK_S: Final = 3.0  # between two checks
 SILENCE_TIMEOUT_S: Final = 2.0  # for a connection
 SILENCE_CONNECTIONS_MAX: Final = 64  # at the same time
 DISK_S: Final = 10.0  # for a provisioner to create a disk, before a pod counts as unable to start
 START_S: Final = 180.0  # for a pod to start: its volume is created, its image is pulled, its log is read
-# A first pod that has run for so long without founding had no permission when it started.
+# A first pod that has run this long without bootstrapping started before the seed existed.
 FOUNDING_S: Final = 30.0
 RECOVERY_OFFERED_AFTER_S: Final = 120.0  # without a quorum; until then, missing pods may come back
 RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not seen its order
 PASSWORD_BYTES: Final = 24
-EVENT_MESSAGE_CHARACTERS_MAX: Final = 1_000  # Kubernetes refuses more than 1,024
+EVENT_MESSAGE_CHARACTERS_MAX: Final = 1_000  # Kubernetes rejects more than 1,024
 STATUS_TEXT_CHARACTERS_MAX: Final = 1_000
-SHORT_LIFE_S: Final = 60.0  # a container that ended sooner, and badly, may do so again and again
+SHORT_LIFE_S: Final = 60.0  # A container that failed sooner may be in a crash loop.

@@ -1,4 +1,4 @@
-"""All metrics of the operator. docs/operations/operator.md describes them for users.
+"""The operator's metrics, which docs/operations/monitoring.md describes for users.
 
 Each `Metrics` has its own registry, so that two operators in one process, as in tests, do not mix.
 """
@@ -37,7 +37,7 @@ class Metrics:
         ProcessCollector(registry=self.registry)
         # These metrics keep the names of release 0.1.0, because dashboards and alerts use them.
         self.reconciles = self._counter("looks", "Reconciles that ended", "outcome")
-        # Without a value before it, the first crash would not be an increase.
+        # Initialise the series, or increase() would miss the first crash.
         for outcome in ("ended", "unanswered", "crashed"):
             self.reconciles.labels(outcome)
         self.reconcile_seconds = Histogram(
@@ -55,11 +55,11 @@ class Metrics:
         self.registry.register(self.clusters)
 
     def answered(self, verb: str, status: int) -> None:
-        """Count a request to the API server; status 0: no answer."""
+        """Count a request to the API server. Status 0 means that there was no response."""
         self.requests.labels(verb, str(status) if status else "none").inc()
 
     def render(self) -> bytes:
-        """Return the text that Prometheus reads."""
+        """Return the metrics in the Prometheus exposition format."""
         return generate_latest(self.registry)
 
     def _counter(self, name: str, text: str, *labels: str) -> Counter:
@@ -70,18 +70,18 @@ class Metrics:
 
 
 class _Clusters(Collector):
-    """The last report about each cluster, and its age."""
+    """Exports the last status of each cluster, and its age."""
 
     def __init__(self) -> None:
         self._status: dict[Key, Mapping[str, Any]] = {}
-        self.ages_s: Callable[[], Mapping[Key, float]] = dict  # since the last reconcile that ended well
+        self.ages_s: Callable[[], Mapping[Key, float]] = dict  # Seconds since each last successful reconcile.
 
     def tell(self, key: Key, status: Mapping[str, Any]) -> None:
         """Remember the status of a cluster, as written or found unchanged."""
         self._status[key] = status
 
     def forget(self, key: Key) -> None:
-        """Stop telling about a cluster that is gone."""
+        """Drop the series of a deleted cluster."""
         self._status.pop(key, None)
 
     def collect(self) -> Iterator[Metric]:

@@ -1,4 +1,4 @@
-"""The names and labels of a cluster's objects. Pure. All are derived from the cluster's name."""
+"""The names and labels of a cluster's objects, all derived from the cluster's name."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -15,7 +15,7 @@ CLUSTER_LABEL: Final = "sybline.io/cluster"
 INSTANCE_LABEL: Final = "app.kubernetes.io/instance"
 TEMPLATE_ANNOTATION: Final = "sybline.io/template"  # hash of the pod template a pod was made from
 DEFINITIONS_ANNOTATION: Final = "sybline.io/definitions"  # digest of the file with which a pod is to start
-# The StatefulSet after the operator's last write: its generation, and a hash of the wanted object.
+# The StatefulSet after the operator's last write: its generation, and a hash of the desired object.
 LEFT_ANNOTATION: Final = "sybline.io/left"
 APPROVE_ANNOTATION: Final = "sybline.io/approve-restart"  # the template hash that may be rolled out
 RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status.recovery
@@ -23,8 +23,8 @@ RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status
 CLIENT_PORT: Final = 2221
 HTTP_PORT: Final = 7878
 PEER_PORT: Final = 1111
-REST_PORT: Final = 7879  # of the Services; see `manifests.rest` for that of a member
-PORTS: Final = {"grpc": CLIENT_PORT, "http": HTTP_PORT, "peer": PEER_PORT}  # of a member, with their names in objects
+REST_PORT: Final = 7879  # The Services' port; see `manifests.rest` for a member's.
+PORTS: Final = {"grpc": CLIENT_PORT, "http": HTTP_PORT, "peer": PEER_PORT}  # A member's ports, by name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Names:
 
     @property
     def cluster_id(self) -> str:
-        """Return the members' cluster id. It stays the same if the resource is created again over its old disks."""
+        """Return the members' cluster id. It stays the same if the resource is recreated over its old disks."""
         return f"{self.namespace}.{self.cluster}"  # a namespace has no dot
 
     @property
@@ -57,7 +57,7 @@ class Names:
 
     @property
     def seed_config_map(self) -> str:
-        """Return the name of the ConfigMap with the one-time permission to found the cluster."""
+        """Return the name of the ConfigMap with the one-time permission to bootstrap the cluster."""
         return f"{self.cluster}-seed"
 
     @property
@@ -120,7 +120,7 @@ class Names:
 
     @property
     def console_selector(self) -> dict[str, str]:
-        """Return the labels that find the console's pods. Those of members must not fit them."""
+        """Return the selector of the console's pods, which must not match members."""
         return {"app.kubernetes.io/name": "sybline-console", CLUSTER_LABEL: self.cluster}
 
     @property
@@ -146,14 +146,14 @@ class Names:
         return claim.removeprefix("data-")
 
     def ordinal(self, pod: str) -> int | None:
-        """Return the ordinal in a pod's name; None: not a pod of this cluster."""
+        """Return the ordinal in a pod's name, or None if not a pod of this cluster."""
         prefix, dash, number = pod.rpartition("-")
         if prefix != self.stateful_set or not dash or not number.isdecimal():
             return None
         return int(number) if str(int(number)) == number else None
 
     def ordinal_of_claim(self, claim: str) -> int | None:
-        """Return the ordinal of the pod that uses the claim with this name; None: no pod of this cluster does."""
+        """Return the ordinal of the pod that uses the claim with this name, or None if no pod of this cluster does."""
         pod = self.pod_of(claim)
         return None if pod == claim else self.ordinal(pod)
 
@@ -176,7 +176,7 @@ class Names:
 
     @property
     def selector(self) -> dict[str, str]:
-        """Return the labels that find the pods."""
+        """Return the selector of the members' pods."""
         return {"app.kubernetes.io/name": "sybline", CLUSTER_LABEL: self.cluster}
 
     @property

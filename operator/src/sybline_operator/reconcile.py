@@ -60,7 +60,7 @@ from sybline_operator.status import Fact, describe, is_news, merge_conditions, s
 from sybline_operator.tls.upkeep import Upkeep
 
 API_VERSION = f"{GROUP}/{VERSION}"
-_UNKNOWN: Final = ClusterSpec()  # stands for a spec that cannot be used at all
+_UNKNOWN: Final = ClusterSpec()  # Placeholder for a spec that cannot be used at all.
 # These steps wait until all objects are written. Otherwise members start with old settings, or the disruption budget
 # does not count them.
 _NEEDS_ALL_WRITTEN: Final = (AddMember, PromoteMember, RestartPod, BeginRecovery)
@@ -73,18 +73,18 @@ class Context:
     api: KubernetesApi
     default_image: str
     now: Callable[[], str]  # RFC 3339
-    operator_namespace: str = ""  # of the operator's pods; "": it runs outside of Kubernetes
-    may_act: Callable[[], None] = lambda: None  # raises ApiError while another replica acts
+    operator_namespace: str = ""  # Empty if the operator runs outside Kubernetes.
+    may_act: Callable[[], None] = lambda: None  # Raises ApiError unless this replica holds the Lease.
     metrics: Metrics = field(default_factory=Metrics)
     # Called with the addresses (host, port) of the members that serve; see `process/silence.py`.
     follow: Callable[[tuple[str, str], list[tuple[str, int]]], None] = lambda _key, _members: None
 
 
 def reconcile(context: Context, namespace: str, name: str) -> float | None:
-    """Reconcile a cluster once. Return the seconds until it is due again; None: it does not exist.
+    """Reconcile a cluster once. Return the seconds until the next reconcile, or None if it does not exist.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     body = context.api.get(API_VERSION, KIND, namespace, name)
     if body is None:
@@ -112,7 +112,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
 
 
 def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
-    """Return the spec, or its usable part, and why the spec is refused; "": it is accepted."""
+    """Return the spec, or its usable part, and the validation errors, which are "" for a valid spec."""
     try:
         spec = parse_spec(raw)
         check_references(spec, names)
@@ -216,7 +216,7 @@ class _Reconcile:
         )
 
     def _certificates(self) -> Upkeep:
-        """Return the upkeep of certificates. It goes on with a refused spec, because certificates expire anyway."""
+        """Return the certificate reconciler. It runs even with an invalid spec, because certificates still expire."""
         spec = self._wanted.spec
         return Upkeep(
             self._api,
@@ -257,7 +257,7 @@ class _Reconcile:
         )
 
     def _take(self, plan: Plan, admin: BrokerAdmin | None, seen: Observed) -> tuple[str, str, bool]:
-        """Take the step. Return what was done, or the error, and whether the API server refused it."""
+        """Execute the step. Return its message, its error, and whether the API server rejected it as invalid."""
         if plan.step is None:
             return "", "", False
         if isinstance(plan.step, RecordFounding | FinishRecovery):
@@ -276,7 +276,7 @@ class _Reconcile:
         return text, "", False
 
     def _held_up(self, step: Step) -> str:
-        """Return why a step must wait for objects that are not written yet; "": it need not wait.
+        """Return why a step must wait for objects that are not written yet, or "" if it need not wait.
 
         Raises:
             ApiError: the objects cannot be read.
@@ -291,7 +291,7 @@ class _Reconcile:
     def _record(self, status: Json) -> None:
         """Write a part of the status early, if it has changed.
 
-        A founding is recorded before its step. Otherwise a crash after the step would permit a second founding.
+        A bootstrap is recorded before its step. Otherwise a crash after the step would permit a second bootstrap.
         """
         before = self._body.get("status", {})
         if is_news(status, before):
@@ -328,12 +328,12 @@ class _Reconcile:
         return self._api.get("v1", "Secret", names.namespace, names.tls_secret) is not None
 
     def _why_no_pod_starts(self, seen: Observed) -> Iterator[str]:
-        """Create the generated Secrets, and yield what pods need and do not find, or could not use."""
+        """Create the generated Secrets, and yield each missing or invalid input that would keep pods from starting."""
         yield from self._apply_secrets(seen)
         yield from unusable_values(self._api, self._wanted)
         yield from self._wrong_definitions
 
-    # --- children that restart nothing ---
+    # --- objects whose changes restart no member ---
     def _apply_secrets(self, seen: Observed) -> Iterator[str]:
         """Create the generated Secrets once, and yield why one is missing.
 
@@ -364,7 +364,7 @@ class _Reconcile:
     def _apply_children(self, seen: Observed, missing: list[str]) -> list[Fact]:
         """Apply the objects whose change restarts no member, and return conditions about them.
 
-        `missing`: why Secrets that pods need are missing.
+        `missing` explains the Secrets that pods need but cannot use.
         """
         errors = list(self._apply_quiet(seen))
         self._unwritten = "; ".join(str(error) for error in errors if not is_refusal(error))
@@ -402,7 +402,7 @@ class _Reconcile:
         return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
 
     def _release_disks(self, seen: Observed) -> list[Fact]:
-        """Release disks from the resource if the spec says so, even if the rest of the spec is refused."""
+        """Release disks from the resource if the spec says so, even if the rest of the spec is rejected."""
         spec = self._wanted.spec
         if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
             return []
@@ -417,7 +417,7 @@ def _not_valid(why: Iterable[str]) -> Fact:
 def due_again_s(facts: Iterable[Fact], *, is_done: bool, waits_for_user: bool = False) -> float:
     """Return the seconds until the next reconcile if nothing changes.
 
-    `waits_for_user`: the operator waits for a user, whose change wakes it.
+    `waits_for_user` means that only a user's change can help, which triggers a reconcile anyway.
     """
     if waits_for_user:
         return limits.RECONCILE_DEGRADED_S
@@ -428,7 +428,7 @@ def due_again_s(facts: Iterable[Fact], *, is_done: bool, waits_for_user: bool = 
 
 
 def _founding(step: RecordFounding | FinishRecovery) -> Json:
-    """Return the part of the status that records the founding."""
+    """Return the part of the status that records the bootstrap."""
     status: Json = {"clusterUid": str(step.cluster_uid)}
     if isinstance(step, FinishRecovery):
         status["recovery"] = show_completed(step.request)

@@ -39,7 +39,7 @@ CONDITIONS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """A condition without its times."""
+    """A status condition without its timestamp and generation."""
 
     type: str
     is_true: bool
@@ -60,7 +60,7 @@ def describe(
 ) -> tuple[Json, list[Fact]]:
     """Return the status without its conditions, and the conditions.
 
-    `done`: a sentence about the step that was taken. `unwritten`: the objects that the API server could not write, and
+    `done` is the message of the executed step. `unwritten` names the objects that the API server could not write, and
     why.
     """
     membership = seen.membership
@@ -126,7 +126,7 @@ def sum_up(facts: list[Fact]) -> Fact:
     if amiss:
         cause = min(amiss, key=_distance)
         return Fact("Ready", False, cause.reason, cause.message)
-    if told["Progressing"].reason == Refusal.RESTART_WAITS:  # the user chose to wait, but the spec is not yet in force
+    if told["Progressing"].reason == Refusal.RESTART_WAITS:  # the user chose to wait, but the spec is not yet applied
         return Fact("Ready", True, Refusal.RESTART_WAITS, told["Progressing"].message)
     return Fact("Ready", True, "AsWanted")
 
@@ -151,7 +151,7 @@ def with_trouble(phase: str, ready: Fact, *, is_done: bool = True) -> str:
 
 
 def merge_conditions(facts: list[Fact], before: list[Json], *, generation: int, now: str) -> list[Json]:
-    """Return the conditions in order, each with the time of its last change. The last fact of a type counts."""
+    """Return the conditions in order, each with its transition time. The last condition of a type wins."""
     old = {condition["type"]: condition for condition in before}
     for fact in {fact.type: fact for fact in facts}.values():
         value = "True" if fact.is_true else "False"
@@ -209,7 +209,7 @@ def _facts(seen: Observed, plan: Plan, goal: Goal, ready: int, news: str, *, has
 def _spec(seen: Observed, goal: Goal) -> Fact:
     if goal.spec_refused:
         return Fact("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
-    leader = seen.statuses.get(seen.leader)  # its settings and definitions count
+    leader = seen.statuses.get(seen.leader)  # The leader's settings and definitions are the effective ones.
     return Fact("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
 
 
@@ -243,7 +243,7 @@ def _quorum(seen: Observed, goal: Goal) -> Fact:
 
 
 def _recovery(seen: Observed, goal: Goal) -> Fact:
-    """Return whether a recovery is under way, or why a request for one is refused."""
+    """Return whether a recovery is in progress, or why a request for one is rejected."""
     if seen.recovery.record is not None:
         return Fact("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
     wrong = recovery.why_refused(goal.recovery, seen)
@@ -319,7 +319,7 @@ def _place(seen: Observed, member: int, name: str) -> Json:
 
 
 def settings_of(status: MemberStatusSeen | None, file: str) -> str:
-    """Return whether a member uses the file: inForce, pending, or why it refuses the file; "": not known."""
+    """Return inForce, pending, or why the member rejects the file. Return "" if that is unknown."""
     if status is None or not status.config_sha256:
         return ""
     if status.settings_refused_because:
@@ -331,7 +331,7 @@ def settings_of(status: MemberStatusSeen | None, file: str) -> str:
 def _claim_uid(seen: Observed, member: int, name: str) -> str:
     """Return the uid of the claim that has the disk of a member.
 
-    The uid is recorded when the member itself answers from that disk. A single member keeps whatever disk it has,
+    The uid is recorded when the member itself responds from that disk. A single member keeps whatever disk it has,
     because no other member has a copy.
     """
     known, claim = seen.recorded.get(member), seen.claims.get(seen.names.claim_of(name))

@@ -1,7 +1,7 @@
-"""The operator's calls to members: their membership, their status, and changes of membership.
+"""The operator's admin client, which reads member status and reads and changes the membership.
 
-The package's client has the connections and the session. Its event loop runs in a thread, one for all clusters. Every
-call has a deadline.
+The Python client provides the connections and the session. One event loop thread serves all clusters. Every call has a
+deadline.
 """
 
 import asyncio
@@ -33,35 +33,35 @@ _starting: Final = threading.Lock()
 
 
 def _loop() -> LoopThread:
-    """Return the event loop of all clusters. `cache` alone would start several for several first calls at once."""
+    """Return the shared event loop. The lock keeps concurrent first calls from starting several."""
     with _starting:
         return _start_loop()
 
 
 class AdminError(Exception):
-    """A call was refused or not answered."""
+    """An admin call failed or timed out."""
 
     def __init__(self, call: str, error: BrokerError) -> None:
         super().__init__(f"{call}: {error.reason}: {error}")
-        # After too many failed logins, members refuse an account without checking the password.
+        # After too many failed logins, members throttle an account without checking the password.
         self.is_of_the_account = isinstance(error, LoginRefused) or "failed logins" in str(error)
 
 
 class BrokerAdmin(Protocol):
     """The calls that the operator makes to the members of a cluster."""
 
-    is_refused: bool  # a leader answered, and does not have the operator's account as an administrator
+    is_refused: bool  # A leader responded, but rejected the operator's credentials.
 
-    refused_at: set[str]  # pod addresses whose members answered, and refused the operator's account
+    refused_at: set[str]  # Pod addresses whose members rejected the operator's credentials.
 
     def membership(self) -> MembershipSeen | None:
-        """Return the leader's confirmed view; None: no leader answers."""
+        """Return the leader's confirmed view, or None if no leader responds."""
 
     def identify(self, address: str) -> IdentitySeen | None:
-        """Return the identity of the disk at a peer address; None: no member answers there."""
+        """Return the identity of the disk at a peer address, or None if no member responds there."""
 
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
-        """Return the status of the member at the client address "host:port"; None: no answer."""
+        """Return the status of the member at the client address "host:port", or None if no answer."""
 
     def may_stop(self, member: int) -> StopVerdict: ...
 
@@ -82,17 +82,17 @@ class BrokerAdmin(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """The first administrator of the cluster."""
+    """The credentials of the cluster's first administrator."""
 
     username: str
     password: str = field(repr=False)
 
 
 class GrpcAdmin:
-    """BrokerAdmin over gRPC. It uses the first member that answers, because every member serves every call."""
+    """BrokerAdmin over gRPC. It uses the first member that responds, because every member serves every call."""
 
     def __init__(self, targets: Sequence[str], credentials: Credentials, tls: Certificates | None = None) -> None:
-        """`targets`: "host:port" of members, serving ones first. Without `tls`, connections are in plain text."""
+        """Connect to `targets` ("host:port", ready members first), in plaintext unless `tls` is given."""
         access = Access(
             tuple(targets),
             credentials.username,
@@ -107,12 +107,12 @@ class GrpcAdmin:
         self.refused_at: set[str] = set()
 
     def close(self) -> None:
-        """End the session, because an account has a limit of sessions, and close the connections."""
+        """Log out, because sessions per account are limited, and close the connections."""
         self._loop.run(self._connection.close)
 
     # --- reads ---
     def membership(self) -> MembershipSeen | None:
-        """Return the leader's confirmed view; None: no leader answers."""
+        """Return the leader's confirmed view, or None if no leader responds."""
         try:
             answer = self._call("ListMembers", admin_pb2.ListMembersRequest())
         except AdminError as error:
@@ -122,7 +122,7 @@ class GrpcAdmin:
         return _membership(seen) if seen.confirmed else None
 
     def identify(self, address: str) -> IdentitySeen | None:
-        """Return the identity of the disk at a peer address; None: no member answers there."""
+        """Return the identity of the disk at a peer address, or None if no member responds there."""
         try:
             answer = self._call("IdentifyMember", admin_pb2.IdentifyMemberRequest(address=address))
         except AdminError:
@@ -130,7 +130,7 @@ class GrpcAdmin:
         return IdentitySeen(answer.id, answer.name, answer.cluster_uid)
 
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
-        """Return the status of the member at the client address "host:port"; None: no answer.
+        """Return the status of the member at the client address "host:port", or None if no answer.
 
         A session is valid at every member. Without a leader no login is possible; then the member accepts the first
         administrator from its own settings.
@@ -145,7 +145,7 @@ class GrpcAdmin:
         return _member_status(answer)
 
     def may_stop(self, member: int) -> StopVerdict:
-        """Return whether a member may be stopped. If the call is refused, it may not."""
+        """Return whether a member may be stopped. A failed call counts as no."""
         try:
             answer = self._call("MayStop", admin_pb2.MayStopRequest(id=member))
         except AdminError as error:
@@ -155,31 +155,31 @@ class GrpcAdmin:
 
     # --- changes ---
     def add(self, address: str, name: str, expected_version: int) -> None:
-        """Add the member at an address as a learner; raises AdminError."""
+        """Add the member at an address as a learner, or raise AdminError."""
         self._call(
             "AddMember", admin_pb2.AddMemberRequest(address=address, name=name, expected_version=expected_version)
         )
 
     def promote(self, member: int, expected_version: int) -> None:
-        """Make a learner a voter; raises AdminError."""
+        """Promote a learner to voter, or raise AdminError."""
         self._call("PromoteMember", admin_pb2.PromoteMemberRequest(id=member, expected_version=expected_version))
 
     def remove(self, member: int, expected_version: int) -> None:
-        """Remove a member, never by force; raises AdminError."""
+        """Remove a member without forcing, or raise AdminError."""
         self._call("RemoveMember", admin_pb2.RemoveMemberRequest(id=member, expected_version=expected_version))
 
     def update(self, member: int, address: str, expected_version: int) -> None:
-        """Change the address of a member; raises AdminError."""
+        """Change the address of a member, or raise AdminError."""
         self._call(
             "UpdateMember", admin_pb2.UpdateMemberRequest(id=member, address=address, expected_version=expected_version)
         )
 
     def take_messages(self, expected_version: int) -> None:
-        """Let a new cluster take messages with the voters that it has; raises AdminError."""
+        """Let a new cluster accept publishes with its current voters, or raise AdminError."""
         self._call("TakeMessages", admin_pb2.TakeMessagesRequest(expected_version=expected_version))
 
     def hand_over(self, target: int) -> None:
-        """Transfer leadership to a voter; raises AdminError."""
+        """Transfer leadership to a voter, or raise AdminError."""
         self._call(
             "TransferLeadership",
             admin_pb2.TransferLeadershipRequest(target=target),
@@ -188,7 +188,7 @@ class GrpcAdmin:
 
     # --- calls ---
     def _call(self, method: str, request: Any, *, at: str = "", timeout_s: float = limits.ADMIN_TIMEOUT_S) -> Any:
-        """Call a method at the connected member, or at a certain one, which needs no session."""
+        """Call a method on the connected member, or on the member `at`, which needs no session."""
         try:
             return self._loop.run(self._ask, method, request, at, timeout_s)
         except BrokerError as error:

@@ -1,6 +1,6 @@
-"""Carries out one step: changes of membership through the members, everything else through the API server.
+"""Executes one step: membership changes through the admin API, everything else through the API server.
 
-A refused step changes nothing. The next reconcile observes the cluster and decides again.
+A rejected step changes nothing. The next reconcile observes the cluster and plans again.
 """
 
 from http import HTTPStatus
@@ -46,10 +46,10 @@ from sybline_operator.planning.steps import (
 
 
 def carry_out(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
-    """Carry out a step and return a sentence for its event; "": not done yet, the next reconcile tries again.
+    """Execute a step and return its event message, or "" if the next reconcile has to retry it.
 
     Raises:
-        ApiError, AdminError: the step was refused, or its outcome is not known.
+        ApiError, AdminError: the step was rejected, or its outcome is not known.
     """
     name = type(step).__name__
     reach(f"before-{name}")
@@ -104,11 +104,11 @@ def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wante
 
 
 def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observed) -> str:
-    """Delete a pod, by an eviction if the other members go on without it.
+    """Delete a pod, by eviction if the cluster stays available without it.
 
-    The disruption budget counts an eviction at once, so a drain in the same second takes no second member. The budget
-    is ignored where it could block endlessly: one or two members tolerate no loss, and if too few pods are ready, this
-    pod may be the reason.
+    The disruption budget counts an eviction at once, so a concurrent drain cannot take a second member. The budget is
+    bypassed where it could block forever: one or two members tolerate no failure, and if too few pods are ready, this
+    pod may be the cause.
     """
     text, where = f"Restarting {step.pod}: {step.why}", wanted.names.namespace
     is_ready = any(pod.uid == step.uid and pod.ready for pod in seen.pods)
@@ -119,8 +119,8 @@ def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observe
             if not _refuses_every_drain(api, wanted, seen):
                 return ""
         except ApiError as error:
-            # A second budget covers the pods, so that no drain can evict one, either; or the operator has the rights of
-            # an earlier version.
+            # Either a second budget covers the pods, which blocks drains as well, or the operator still has the RBAC
+            # rules of an earlier version.
             if error.status not in (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.FORBIDDEN):
                 raise
     api.delete("v1", "Pod", where, step.pod, uid=step.uid)
@@ -212,7 +212,7 @@ def _change_members(
 def _write_workload(
     api: KubernetesApi, wanted: Wanted, seen: Observed, *, replicas: int, template_is_new: bool
 ) -> None:
-    """Write the StatefulSet. The pod template in force is kept exactly, unless a roll was decided.
+    """Write the StatefulSet, keeping the current pod template unless a rollout begins.
 
     Raises:
         ApiError: with status 409 if the StatefulSet has changed. Another operator may have scaled it, and the old
@@ -220,8 +220,8 @@ def _write_workload(
     """
     template = workload.pod_template(wanted) if template_is_new else None
     body = _workload(wanted, seen, replicas=replicas, template=template, changes=1)
-    # Refuse misspelt fields, such as in an affinity, so that the user corrects them. But a founded cluster that lost
-    # its StatefulSet gets it back in any case.
+    # Strict validation rejects misspelt fields, such as in an affinity, so that the user corrects them. A bootstrapped
+    # cluster that lost its StatefulSet gets it back regardless.
     _put_workload(api, body, seen, strictly=template_is_new or not seen.founded_uid)
 
 
@@ -243,7 +243,7 @@ def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: b
 
 
 def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json | None, changes: int) -> Json:
-    """Return the StatefulSet. `changes`: by how much this write raises its generation."""
+    """Build the StatefulSet. `changes` is the amount by which this write raises its generation."""
     found = seen.workload
     in_force = found.template if found is not None else seen.revision
     return workload.stateful_set(
@@ -257,13 +257,13 @@ def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json |
 
 
 def mend_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, template: Json) -> None:
-    """Restore the StatefulSet if it differs from how the last reconcile left it, or from what is wanted.
+    """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
-    `template`: the wanted one. While it waits for a restart, the template in force stays, because changes by other
-    programs cannot be recognised there.
+    `template` is the desired pod template. While it awaits a restart, the current template is kept as it is, because
+    third-party edits cannot be detected in it.
 
     Raises:
-        ApiError: refused, or the API server does not answer.
+        ApiError: rejected, or the API server does not respond.
     """
     found = seen.workload
     if found is None or found.deleting:

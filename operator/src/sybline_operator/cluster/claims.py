@@ -1,6 +1,6 @@
-"""Reads the claims of a cluster, and the record of them in the status.
+"""Reads a cluster's PersistentVolumeClaims, and their record in the status.
 
-The uid of a claim identifies its disk. A claim that is created again under the same name has another disk.
+The uid of a claim identifies its disk. A claim that is recreated under the same name is a different disk.
 """
 
 from collections.abc import Mapping
@@ -20,13 +20,13 @@ RESIZE_CONDITIONS: Final = {"Resizing", "FileSystemResizePending", "ControllerRe
 
 
 def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str, str]) -> dict[str, ClaimSeen]:
-    """Return the claims of a cluster, by name. For claims smaller than `size`, ask whether they may grow.
+    """Return the cluster's claims by name, and check whether those smaller than `size` can be expanded.
 
-    Claims are found by their names, as pods find them, because a restored claim may have no labels. `there`: the uids
-    of possible owners, by kind.
+    Claims are matched by name, as pods match them, because a restored claim may have no labels. `there` maps each kind
+    of possible owner to its uid.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     listed = api.list("v1", "PersistentVolumeClaim", names.namespace, {})
     wanted_bytes = bytes_of(size)
@@ -45,7 +45,7 @@ def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str,
 
 
 def claim_seen(body: Json) -> ClaimSeen:
-    """Return a claim as values."""
+    """Convert a claim from JSON."""
     metadata, spec, status = body["metadata"], body["spec"], body.get("status", {})
     return ClaimSeen(
         name=metadata["name"],
@@ -76,21 +76,21 @@ def recorded(status: Mapping[str, Any]) -> dict[int, Recorded]:
 
 
 def _ask_to_grow(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) -> str:
-    """Return why a claim may not grow; "": it may.
+    """Return why a claim may not grow, or "" if it may.
 
-    A dry run asks the storage class, quotas and policies, and needs no right to read storage classes.
+    A dry run asks the storage class, quotas and policies, and needs no permission to read storage classes.
     """
     try:
         api.patch("v1", "PersistentVolumeClaim", names.namespace, claim.name, growth(claim.uid, size), dry_run=True)
     except ApiError as error:
-        if not is_of_one_object(error):  # the API server gave no verdict
+        if not is_of_one_object(error):  # The failure says nothing about this claim.
             raise
         return str(error)
     return ""
 
 
 def _resizing(status: Json) -> str:
-    """Return the provisioner's message about a resize that is under way or has failed."""
+    """Return the provisioner's message about a resize that is in progress or has failed."""
     return "; ".join(
         f"{each['type']}: {each.get('message', '')}".rstrip(": ")
         for each in status.get("conditions", ())

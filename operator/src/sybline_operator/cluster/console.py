@@ -1,4 +1,4 @@
-"""Keeps the objects of the web console. A problem with them becomes a condition, and everything else goes on."""
+"""Reconciles the web console's objects. A failure becomes a condition and blocks nothing else."""
 
 from http import HTTPStatus
 from typing import Final
@@ -17,7 +17,7 @@ def keep_console(api: KubernetesApi, wanted: Wanted) -> Fact:
     """Create or delete the objects as the spec says, and return the condition.
 
     Raises:
-        ApiError: the API server does not answer; a refusal is in the condition.
+        ApiError: the API server does not respond. A rejection becomes the condition.
     """
     asked, name = wanted.spec.console, wanted.names.console
     not_asked = Fact(CONDITION, False, "NotAsked", "spec.console.enabled is false")
@@ -34,7 +34,7 @@ def keep_console(api: KubernetesApi, wanted: Wanted) -> Fact:
             delete_ours(api, wanted, *console.INGRESS, name)
     except ApiError as error:
         if not asked.enabled and error.status == HTTPStatus.FORBIDDEN:
-            return not_asked  # an operator without the right to make Deployments has made none
+            return not_asked  # An operator that may not manage Deployments has created none.
         if not is_of_one_object(error):
             raise
         return Fact(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))

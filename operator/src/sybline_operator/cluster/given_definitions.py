@@ -1,4 +1,4 @@
-"""Reads the file that `spec.definitions` names, and checks it by the members' own rules before members get it."""
+"""Reads the file that `spec.definitions` names, and validates it as members would, before they get it."""
 
 import base64
 import hashlib
@@ -16,18 +16,18 @@ from sybline_operator.resource.spec import Definitions
 
 @dataclass(frozen=True, slots=True)
 class GivenDefinitions:
-    """The file as the API server has it."""
+    """The digest and validation result of the stored definitions file."""
 
-    # Without the passwords in other files: members read them only to create a user, and the digest is no secret.
-    digest: str = ""  # "": there is no file
-    problems: tuple[str, ...] = ()  # why members could not start with it
+    # The digest excludes password files: members read them only to create a user, and the digest is not secret.
+    digest: str = ""  # Empty if there is no file.
+    problems: tuple[str, ...] = ()  # Errors that would keep members from starting.
 
 
 def read_definitions(api: KubernetesApi, names: Names, asked: Definitions | None) -> GivenDefinitions:
     """Return the digest and the problems of the file that the spec names.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     if asked is None:
         return GivenDefinitions()
@@ -46,7 +46,7 @@ def read_definitions(api: KubernetesApi, names: Names, asked: Definitions | None
 
 
 def _check(key: str, files: Mapping[str, bytes]) -> tuple[str, ...]:
-    """Return why members would refuse the file when they start; (): they would not."""
+    """Return the errors with which members would reject the file at startup."""
     where = f"spec.definitions: {key}"
 
     def read_password(file: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Checks the Secrets that the spec names for members, by the members' own rules, before a member restarts with them."""
+"""Validates the Secrets that the spec names, as members would, before a member restarts with them."""
 
 import base64
 import ssl
@@ -20,7 +20,7 @@ def unusable_values(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
     """Yield why members could not start: a Secret or a key is missing, or a value cannot be used.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     needed = list(needed_values(wanted.spec))
     names = dict.fromkeys(value.secret for value in needed)
@@ -36,7 +36,7 @@ def unusable_values(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
 
 
 def _read(value: SecretValue, secret: Json | None) -> bytes:
-    """Return a value.
+    """Return the decoded value from a Secret.
 
     Raises:
         ValueError: it is missing.
@@ -50,7 +50,7 @@ def _read(value: SecretValue, secret: Json | None) -> bytes:
 
 
 def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
-    """Return why members would refuse a value when they start; "": they would not.
+    """Return why members would reject a value when they start, or "" if they would not.
 
     A certificate is checked together with its key, which comes after it.
     """

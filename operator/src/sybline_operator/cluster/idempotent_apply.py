@@ -1,4 +1,4 @@
-"""Writes an object only if it differs from the stored one, so that nothing is written while nothing changes."""
+"""Writes an object only if it differs from the stored one, so that an idle operator writes nothing."""
 
 from collections.abc import Callable
 from http import HTTPStatus
@@ -9,12 +9,12 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, digest, is_ours
 from sybline_operator.names import INSTANCE_LABEL, Names
 
-# Hash of the applied object. It also shows fields that are no longer wanted.
+# Hash of the applied object. It detects fields that were removed from the desired state.
 HASH_ANNOTATION: Final = "sybline.io/intent"
-_RIVALS: Final = {"maxUnavailable"}  # not valid together with our fields
+_RIVALS: Final = {"maxUnavailable"}  # Fields that are mutually exclusive with ours.
 # These are compared exactly, because one additional label may select nothing.
 _EXACT: Final = {"selector", "matchLabels", "podSelector", "namespaceSelector"}
-# Codes that say nothing against the object itself. NOT_FOUND: it is gone; CONFLICT: a race.
+# These codes do not reject the object itself: NOT_FOUND means that it is gone, and CONFLICT is a race.
 _NO_REFUSAL: Final = (
     HTTPStatus.UNAUTHORIZED,
     HTTPStatus.NOT_FOUND,
@@ -24,12 +24,12 @@ _NO_REFUSAL: Final = (
 
 
 def is_refusal(error: ApiError) -> bool:
-    """Return whether the API server refuses the object: it is not valid, or a quota or a policy forbids it."""
+    """Return whether the API server rejects the object: it is not valid, or a quota or a policy forbids it."""
     return 400 <= error.status < 500 and error.status not in _NO_REFUSAL
 
 
 def is_of_one_object(error: ApiError) -> bool:
-    """Return whether the error concerns only this object: it is refused, or a webhook for it is down.
+    """Return whether the error concerns only this object: it is rejected, or a webhook for it is down.
 
     If a webhook is down, the object may still have been written. If the API server itself fails, reads fail, too.
     """
@@ -37,10 +37,10 @@ def is_of_one_object(error: ApiError) -> bool:
 
 
 def refusal(write: Callable[[], object]) -> ApiError | None:
-    """Write an object and return the error if only this object is concerned; None: it was written.
+    """Write an object and return the error if only this object is concerned, or None if it was written.
 
     Raises:
-        ApiError: the API server does not answer, or the error concerns more than this object.
+        ApiError: the API server does not respond, or the error concerns more than this object.
     """
     try:
         write()
@@ -52,12 +52,12 @@ def refusal(write: Callable[[], object]) -> ApiError | None:
 
 
 def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
-    """Apply an object unless the stored one has everything that is wanted.
+    """Apply an object unless the stored one already has all desired values.
 
-    An object of another owner with the same name is not changed: an application's Service may have the cluster's name.
+    A foreign object of the same name is left alone, because an application's Service may have the cluster's name.
 
     Raises:
-        ApiError: the API server refuses, or the object belongs to another owner.
+        ApiError: the API server rejects the request, or the object belongs to another owner.
     """
     intent, about = digest(body), body["metadata"]
     found = api.get(body["apiVersion"], body["kind"], about["namespace"], about["name"])
@@ -74,7 +74,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
     except ApiError as error:
         if found is None or error.status != HTTPStatus.UNPROCESSABLE_ENTITY or "spec" not in body:
             raise
-        # Perhaps it is not valid only together with changes by other programs, because an apply keeps their fields.
+        # An apply keeps other managers' fields, so the object may be invalid only in combination with them.
         rivals = dict.fromkeys(_RIVALS & found["spec"].keys())
         key = (body["apiVersion"], body["kind"], about["namespace"], about["name"])
         api.patch(*key, {"spec": {**rivals, **body["spec"]}})
@@ -82,10 +82,10 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
 
 
 def delete_ours(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str, name: str) -> None:
-    """Delete an object that is not wanted any more. An object of another owner with the same name stays.
+    """Delete an object that is no longer needed, unless it belongs to another owner.
 
     Raises:
-        ApiError: the API server refuses.
+        ApiError: the API server rejects the request.
     """
     key = (api_version, kind, wanted.names.namespace, name)
     found = api.get(*key)
@@ -99,7 +99,7 @@ def keep_from_pruning(api: KubernetesApi, names: Names, secret: str) -> None:
     A Secret that a user created, and that a tool tracks by that label, lacks the other labels.
 
     Raises:
-        ApiError: the API server refuses.
+        ApiError: the API server rejects the request.
     """
     found = api.get("v1", "Secret", names.namespace, secret)
     if found is not None and names.pod_labels.items() <= found["metadata"].get("labels", {}).items():
@@ -108,7 +108,7 @@ def keep_from_pruning(api: KubernetesApi, names: Names, secret: str) -> None:
 
 
 def _same(body: Json, found: Json, intent: str) -> bool:
-    """Return whether the stored object has all wanted values, not only the hash."""
+    """Return whether the stored object has all desired values, not only the hash."""
     stored = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION)
     return stored == intent and _covers(found, body)
 

@@ -1,7 +1,7 @@
-"""The requests that the operator sends to the API server. Each has a time-out, and none is repeated by itself.
+"""The operator's client for the API server. Every request has a timeout, and none is retried.
 
-No other module uses the client library. Objects are plain JSON. A missing object is `None`; every other refusal is an
-`ApiError` with the server's message. Paths follow from kinds by a rule, so no discovery is needed.
+No other module uses the client library. Objects are plain JSON. A missing object is `None`; every other failure is an
+`ApiError` with the server's message. Paths are derived from kinds, so no discovery is needed.
 """
 
 import json
@@ -22,16 +22,15 @@ _JSON: Final = "application/json"
 _MERGE: Final = "application/merge-patch+json"
 _APPLY: Final = "application/apply-patch+yaml"  # JSON is YAML
 _STRICTLY: Final = {"fieldValidation": "Strict"}
-# The share of our time-out that the API server gets. It then reports a webhook that hangs; otherwise it would seem that
-# the API server itself does not answer.
+# The API server gets this share of our timeout. It then reports a hanging webhook, which would otherwise look like an
+# outage of the API server itself.
 _ANSWER_WITHIN: Final = 0.8
-# Our port, the time and the remaining time differ in every message. They are removed, because otherwise the status
-# would change all the time.
+# Our port, the time and the remaining timeout differ in every message. They are removed so that the status is stable.
 _VARYING: Final = re.compile(r"(?<=:)\d+(?=->)|: current time .*|(?<=timeout=)\w+")
 
 
 class ApiError(Exception):
-    """The API server refused a request, or did not answer. Without an answer, `status` is 0."""
+    """The API server rejected a request, or did not respond, in which case `status` is 0."""
 
     def __init__(self, what: str, status: int, reason: str, *, is_read: bool = False) -> None:
         super().__init__(f"{what}: {reason} ({status})")
@@ -40,7 +39,7 @@ class ApiError(Exception):
 
 
 def new_client() -> client.ApiClient:
-    """Return a client with the rights of the pod's account, else of KUBECONFIG."""
+    """Return a client that authenticates with the pod's ServiceAccount, or else with KUBECONFIG."""
     settings = client.Configuration()
     try:
         config.load_incluster_config(settings)  # type: ignore[no-untyped-call]  # not annotated
@@ -59,7 +58,7 @@ def connect() -> "KubernetesApi":
 
 
 class KubernetesApi:
-    """A connection to the API server. Several threads may use it at once."""
+    """A thread-safe connection to the API server."""
 
     def __init__(
         self,
@@ -69,17 +68,17 @@ class KubernetesApi:
         on_answer: Callable[[str, int], None] = lambda _verb, _status: None,
         timeout_s: float = limits.API_TIMEOUT_S,
     ) -> None:
-        """`before_write` may forbid a write by raising; `on_answer` is told the verb and the status of each request."""
+        """`before_write` may veto a write by raising. `on_response` gets the verb and status of each request."""
         self._client = api_client
         self._before_write = before_write
         self._on_answer = on_answer
         self._timeout_s = timeout_s
         self._answer_within = f"{timeout_s * 1_000 * _ANSWER_WITHIN:.0f}ms"
-        self.writes = 0  # requests that change something; it does not rise while nothing changes
+        self.writes = 0  # Counts mutating requests, and stays constant while the cluster is idle.
 
     # --- reads ---
     def get(self, api_version: str, kind: str, namespace: str, name: str) -> Json | None:
-        """Return an object; None: it does not exist. An empty namespace: the kind has none."""
+        """Return an object, or None if it does not exist. Pass an empty namespace for cluster-scoped kinds."""
         try:
             return self._call("get", _path(api_version, kind, namespace, name))
         except _Absent:
@@ -99,10 +98,10 @@ class KubernetesApi:
         return self._write("apply", _path_of(body), body, query=query, content=_APPLY)
 
     def create(self, body: Json, *, strictly: bool = False, dry_run: bool = False) -> bool:
-        """Create an object; False: it exists already.
+        """Create an object, and return False if it already exists.
 
-        `strictly`: unknown fields are refused, not dropped silently. `dry_run` only asks whether it would be allowed,
-        also if the object exists.
+        With `strictly`, unknown fields are rejected instead of dropped. `dry_run` only checks admission, even if the
+        object exists.
         """
         metadata = body["metadata"]
         path = _path(body["apiVersion"], body["kind"], metadata.get("namespace", ""))
@@ -120,7 +119,7 @@ class KubernetesApi:
     def replace(self, body: Json, *, strictly: bool = False) -> Json:
         """Replace a whole object if it still has the resourceVersion in `body`; otherwise raise ApiError 409.
 
-        `strictly`: as for `create`.
+        With `strictly`, unknown fields are rejected instead of dropped.
         """
         return self._write("update", _path_of(body), body, query=_STRICTLY if strictly else None)
 
@@ -151,9 +150,9 @@ class KubernetesApi:
     def delete(
         self, api_version: str, kind: str, namespace: str, name: str, *, uid: str | None = None, orphan: bool = False
     ) -> bool:
-        """Delete an object, with `uid` only the one with this uid; False: it is gone already.
+        """Delete an object, and return False if it is already gone.
 
-        `orphan`: the objects that it owns stay.
+        `uid` is a precondition. With `orphan`, its dependents are kept.
         """
         options: Json = {"apiVersion": "v1", "kind": "DeleteOptions"}
         if uid is not None:
@@ -171,9 +170,9 @@ class KubernetesApi:
         return True
 
     def evict(self, namespace: str, pod: str, *, uid: str) -> bool:
-        """Evict the pod with this uid if its disruption budget allows it; False: not now.
+        """Evict the pod with this uid, and return False if its disruption budget does not allow that now.
 
-        The budget counts an eviction at once, before the pod ends.
+        The budget counts an eviction at once, before the pod terminates.
         """
         body = {
             "apiVersion": "policy/v1",
@@ -261,7 +260,7 @@ def _path_of(body: Json) -> str:
 
 
 def plural(kind: str) -> str:
-    """Return the name of a kind in paths and rules: Kubernetes follows the English rule."""
+    """Return the resource name of a kind, as used in paths and RBAC rules."""
     word = kind.lower()
     if word.endswith("y"):
         return f"{word[:-1]}ies"
@@ -273,7 +272,7 @@ def _json(what: str, status: int, text: bytes, *, is_read: bool) -> Json:
         answer: Json = json.loads(text)
     except ValueError:
         answer = {}
-    if answer.get("status") == "Failure":  # a refused eviction may have the status 201
+    if answer.get("status") == "Failure":  # a rejected eviction may have the status 201
         status = int(answer.get("code") or status)
     if 200 <= status < 300 and answer:
         return answer

@@ -44,9 +44,9 @@ from sybline_operator.resource.pod_rules import BROKER
 
 AdminFactory = Callable[[Sequence[str], Credentials], BrokerAdmin | None]
 _SLOW_REASONS: Final = {"ContainerCreating", "PodInitializing", ""}  # normal reasons during a start
-GATE_SHUT: Final = "ReadinessGatesNotReady"  # why a pod is not ready, in the words of its kubelet
+GATE_SHUT: Final = "ReadinessGatesNotReady"  # The kubelet's reason for a closed readiness gate.
 _NO_IMAGE: Final = {"ErrImagePull", "ImagePullBackOff"}  # Kubernetes alternates between them
-# The message of the API server if only a quota on the number of StatefulSets refuses one more.
+# The message of the API server if only a quota on the number of StatefulSets rejects one more.
 _QUOTA: Final = re.compile(
     r"exceeded quota: .*used: count/statefulsets\.apps=(?P<used>\d+), limited: count/statefulsets\.apps=(?P<limit>\d+)"
 )
@@ -56,14 +56,14 @@ _QUOTA: Final = re.compile(
 def observe(
     api: KubernetesApi, names: Names, resource: Json, *, storage_size: str, now: str, new_admin: AdminFactory
 ) -> Iterator[tuple[Observed, BrokerAdmin | None]]:
-    """Give a `with` block the state of the cluster, and a connection to its members if one runs.
+    """Yield the observed state of the cluster, and an admin client if a member is running.
 
-    `resource`: the SyblineCluster with the status that the last reconcile wrote. Objects of an earlier resource with
-    the same name are about to be deleted. `storage_size`: the size that disks should have; a dry run asks whether
-    smaller ones may grow.
+    `resource` is the SyblineCluster with the status of the last reconcile. Objects of an earlier resource with the same
+    name count as being deleted. `storage_size` is the desired volume size; a dry run checks whether smaller volumes can
+    be expanded.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     namespace = names.namespace
     owner_uid, status = resource["metadata"]["uid"], resource.get("status", {})
@@ -114,7 +114,7 @@ def observe(
 
 
 def _ask_members(seen: Observed, admin: BrokerAdmin) -> Observed:
-    """Return the observed state with the answers of the members."""
+    """Add the membership, statuses and stop verdicts that the members report to the observed state."""
     pods, membership = seen.pods, admin.membership()
     away = {each.name for each in membership.members if not each.connected} if membership is not None else set()
     statuses = _statuses(admin, pods, away)
@@ -154,7 +154,7 @@ def _workload(found: Json | None, owner_uid: str) -> WorkloadSeen | None:
 
 
 def _ask_to_make_anew(api: KubernetesApi, found: Json) -> str:
-    """Return why the StatefulSet could not be created again after its deletion, such as a newer policy; "": it could.
+    """Return why the StatefulSet could not be recreated after deletion, such as a newer policy, or "" if it could.
 
     A dry run asks all quotas and policies, although a StatefulSet with this name exists.
     """
@@ -163,9 +163,9 @@ def _ask_to_make_anew(api: KubernetesApi, found: Json) -> str:
     try:
         api.create({**found, "metadata": about}, dry_run=True)
     except ApiError as error:
-        if not is_of_one_object(error):  # the API server gave no verdict
+        if not is_of_one_object(error):  # The failure says nothing about this object.
             raise
-        full = _QUOTA.search(str(error))  # the deletion frees one place
+        full = _QUOTA.search(str(error))  # The deletion frees one slot of the quota.
         return "" if full and int(full["used"]) <= int(full["limit"]) else str(error)
     return ""
 
@@ -176,7 +176,7 @@ def _settings_file(api: KubernetesApi, names: Names) -> str:
 
 
 def _revision(api: KubernetesApi, names: Names) -> Json | None:
-    """Return the pod template of a StatefulSet that was deleted without its pods; None: there is none.
+    """Return the pod template of a StatefulSet that was deleted and left its pods orphaned, or None.
 
     Its revisions stay as long as its pods. New pods get the old template, even if the spec has changed since.
     """
@@ -200,7 +200,7 @@ def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[PodSeen, ...]:
 
 
 def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
-    """Return a pod of the StatefulSet as values."""
+    """Convert a pod of the StatefulSet from JSON."""
     status = pod.get("status", {})
     container: Json = next((found for found in status.get("containerStatuses", ()) if found["name"] == BROKER), {})
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
@@ -208,7 +208,7 @@ def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
     node, is_ready = pod["spec"].get("nodeName", ""), readiness.get("status") == "True"
     is_ending = "deletionTimestamp" in pod["metadata"]
     # A kubelet clears both conditions together, except for a closed readiness gate, such as that of a load balancer. If
-    # only Ready is cleared, the node controller did it, because the node does not answer.
+    # only Ready is cleared, the node controller did it, because the node does not respond.
     is_gated = readiness.get("reason") == GATE_SHUT
     are_containers_ready = conditions.get("ContainersReady", {}).get("status") == "True"
     is_lost = not is_ready and are_containers_ready and not is_gated
@@ -225,7 +225,7 @@ def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
         uid=pod["metadata"]["uid"],
         ip=status.get("podIP", ""),
         node=node,
-        ready=is_ready and not is_ending,  # Services drop a pod that ends
+        ready=is_ready and not is_ending,  # Services drop a terminating pod.
         terminating=is_ending,
         running="running" in container.get("state", {}),
         template=pod["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION, ""),
@@ -249,7 +249,7 @@ def _unready_s(pod: Json, now: str) -> float:
 
 
 def _unchanged_s(status: Json, now: str) -> float:
-    """Return for how long no container of a pod has started or ended; infinite if none ever did."""
+    """Return the seconds since a container of the pod last started or exited, or infinity if none has."""
     states = [
         state
         for container in status.get("containerStatuses", ())
@@ -261,14 +261,14 @@ def _unchanged_s(status: Json, now: str) -> float:
 
 
 def _trouble(status: Json, container: Json) -> str:
-    """Return why a pod does not run, in the words of the scheduler or the kubelet; "": no reason is known."""
+    """Return the scheduler's or kubelet's reason why a pod is not running, or "" if none is known."""
     for condition in status.get("conditions", ()):
         if condition["type"] == "PodScheduled" and condition.get("reason") == "Unschedulable":
             return str(condition.get("message") or condition["reason"])
     state = container.get("state", {})
     waiting = state.get("waiting", {})
     reason = waiting.get("reason", "")
-    # Leave out words that change with every attempt. Otherwise the status would change all the time.
+    # Omit text that changes with every attempt, so that the status is stable.
     if reason in _NO_IMAGE:
         return f"ImagePullBackOff: {container.get('image', '')}"
     if reason == "CrashLoopBackOff":
@@ -285,7 +285,7 @@ def _trouble(status: Json, container: Json) -> str:
 
 
 def _side_trouble(status: Json) -> str:
-    """Return the trouble of a side container, without which the pod is not ready."""
+    """Return the problem of a sidecar, which keeps the pod unready."""
     for container in status.get("containerStatuses", ()):
         trouble = _trouble({}, container) if container["name"] != BROKER else ""
         if trouble:
@@ -294,7 +294,7 @@ def _side_trouble(status: Json) -> str:
 
 
 def _short_life(ended: Json) -> str:
-    """Report a running container whose last run ended soon and with an error, because it may end again."""
+    """Report a running container whose previous run failed quickly, because it may be in a crash loop."""
     if not ended.get("exitCode") or not ended.get("startedAt"):
         return ""
     lived = datetime.fromisoformat(ended["finishedAt"]) - datetime.fromisoformat(ended["startedAt"])
@@ -304,7 +304,7 @@ def _short_life(ended: Json) -> str:
 
 
 def _targets(pods: tuple[PodSeen, ...]) -> list[str]:
-    """Return the addresses of the members to ask. Pods that serve come first."""
+    """Return the client addresses of the running members, ready ones first."""
     asked = sorted((pod for pod in pods if pod.ip and pod.running), key=lambda pod: not pod.ready)
     return [_client_address(pod) for pod in asked]
 
@@ -314,7 +314,7 @@ def _client_address(pod: PodSeen) -> str:
 
 
 def _credentials(secret: Json | None) -> Credentials | None:
-    """Return the operator's login; None: the Secret is missing or incomplete."""
+    """Return the operator's login, or None if the Secret is missing or incomplete."""
     data = secret.get("data", {}) if secret is not None else {}
     if not (data.get("username") and data.get("password")):
         return None
@@ -322,12 +322,12 @@ def _credentials(secret: Json | None) -> Credentials | None:
         name, password = (base64.b64decode(data[key]).decode() for key in ("username", "password"))
     except ValueError:  # not base64, or not UTF-8
         return None
-    # Members ignore white space around both. Those of release 0.1.0 ignore one line break after the password, no more.
+    # Members strip white space around both. Those of release 0.1.0 strip only one newline after the password.
     return Credentials(trim(name), password.removesuffix("\n").removesuffix("\r"))
 
 
 def _locked_out(names: Names, credentials: Credentials | None, admin: BrokerAdmin | None) -> str:
-    """Return why members refuse the operator's login, and what to do; "": they accept it, or do not answer."""
+    """Return why members reject the operator's login and how to fix it, or "" if none has rejected it."""
     if credentials is None:
         return f"the Secret {names.admin_secret} does not have the username and the password of an administrator"
     if admin is None or not admin.is_refused:
@@ -343,7 +343,7 @@ def _identities(
 ) -> dict[str, IdentitySeen]:
     """Return the identities on the disks of pods whose members are not connected. Connected members have proved theirs.
 
-    DNS may still return an old address that now belongs to another pod. So an answer counts only if it has the pod's
+    DNS may still return an old address that now belongs to another pod. So a response counts only if it has the pod's
     name.
     """
     found = {
@@ -359,13 +359,13 @@ def _verdicts(admin: BrokerAdmin, membership: MembershipSeen) -> dict[int, StopV
 
 
 def _statuses(admin: BrokerAdmin, pods: Iterable[PodSeen], away: Collection[str] = ()) -> dict[str, MemberStatusSeen]:
-    """Return the status of each member, asked at its own pod. `away`: the names of members that the leader misses."""
+    """Query each member's status at its own pod. `away` names the members that are disconnected from the leader."""
 
     def ask(pod: PodSeen) -> MemberStatusSeen | None:
         address = _client_address(pod)
         status = admin.member_status(address)
         if status is None and pod.ready and address not in admin.refused_at and pod.name not in away:
-            return admin.member_status(address)  # a slow member gets a second chance, so that its status does not flap
+            return admin.member_status(address)  # Retry once, so that a slow member's status does not flap.
         return status
 
     asked = [pod for pod in pods if pod.running and pod.ip]

@@ -1,4 +1,4 @@
-"""Keeps the PodMonitor. If its resource definition is missing, a condition says so and everything else goes on."""
+"""Reconciles the PodMonitor. A missing CRD becomes a condition and blocks nothing else."""
 
 from http import HTTPStatus
 from typing import Final
@@ -17,7 +17,7 @@ def keep_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Fact:
     """Create or delete the PodMonitor as the spec says, and return the condition.
 
     Raises:
-        ApiError: the API server does not answer; a refusal is in the condition.
+        ApiError: the API server does not respond. A rejection becomes the condition.
     """
     try:
         if not wanted.spec.monitoring.pod_monitor:

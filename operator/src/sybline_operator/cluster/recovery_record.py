@@ -21,12 +21,12 @@ TAKEN_BACK_KEY: Final = "takenBack"
 
 
 def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> RecoverySeen:
-    """Return the progress of a recovery, and for how long there has been no quorum.
+    """Return the progress of a recovery, and how long there has been no quorum.
 
-    `status`: of the resource, as the last reconcile wrote it.
+    `status` is the resource's status as the last reconcile wrote it.
 
     Raises:
-        ApiError: the API server does not answer.
+        ApiError: the API server does not respond.
     """
     found = api.get("v1", "ConfigMap", names.namespace, names.recovery_config_map)
     told = status.get("recovery", {})
@@ -43,7 +43,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> R
 
 
 def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
-    """Return the ConfigMap of a recovery that begins. It has no order yet."""
+    """Return the ConfigMap for a new recovery, which has no order yet."""
     fields = {name: getattr(record, name) for name in _FIELDS}
     fence = [{name: getattr(victim, name) for name in _VICTIM_FIELDS} for victim in record.fence]
     return {
@@ -86,7 +86,7 @@ _VICTIM_FIELDS: Final = ("pod", "pod_uid", "claim", "claim_uid")
 
 
 def _read(text: str) -> RecoveryRecord | None:
-    """Return the record; None: it is missing or not valid."""
+    """Return the record, or None if it is missing or not valid."""
     try:
         fields = json.loads(text)
         fence = tuple(Victim(**victim) for victim in fields.pop("fence"))

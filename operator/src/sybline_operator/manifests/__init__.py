@@ -1,1 +1,1 @@
-"""Builds the Kubernetes objects of a cluster from its spec. Pure: no requests are sent here."""
+"""Pure functions that build the Kubernetes objects of a cluster from its spec."""

@@ -45,7 +45,7 @@ def needed_names(wanted: Wanted) -> list[str]:
 
 
 def ca_secret(wanted: Wanted, data: dict[str, str], *, request: str) -> Json:
-    """Return the operator's CA. It outlives the resource, so that a resource created again has the same CA."""
+    """Return the operator's CA. It outlives the resource, so that a resource recreated has the same CA."""
     body = _secret(wanted, wanted.names.ca_secret, data, {REQUEST_ANNOTATION: request})
     del body["metadata"]["ownerReferences"]
     return body
@@ -72,7 +72,7 @@ def client_ca(wanted: Wanted, bundle: bytes) -> Json:
 
 
 def certificate(wanted: Wanted) -> Json:
-    """Return the Certificate, by which cert-manager issues one."""
+    """Return the Certificate that requests a certificate from cert-manager."""
     tls, names = wanted.spec.tls, wanted.names
     assert tls.issuer_ref is not None
     hosts = host_names(wanted)

@@ -1,4 +1,4 @@
-"""Shared parts of the builders. Pure. An object has all fields that we want, and is sent whole (server-side apply)."""
+"""Helpers shared by the builders. Each built object is complete, as server-side apply requires."""
 
 import hashlib
 import json
@@ -31,14 +31,14 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The input of every builder."""
+    """The desired state, which is the input of every builder."""
 
     spec: ClusterSpec
     names: Names
     owner: Owner
     default_image: str
-    operator_namespace: str = ""  # where the operator's pods are; "": it runs outside of Kubernetes
-    definitions: str = ""  # digest of the file that spec.definitions names; "": none, or it does not exist
+    operator_namespace: str = ""  # Empty if the operator runs outside Kubernetes.
+    definitions: str = ""  # Digest of the file that spec.definitions names; empty if there is none.
 
     @property
     def image(self) -> str:
@@ -46,7 +46,7 @@ class Wanted:
 
 
 def metadata(wanted: Wanted, name: str, *, annotations: dict[str, str] | None = None) -> Json:
-    """Return the metadata of a child."""
+    """Return the metadata of an object that the resource owns."""
     return {
         "name": name,
         "namespace": wanted.names.namespace,
@@ -64,9 +64,9 @@ def is_ours(found: Json, names: Names) -> bool:
 
 
 def is_going(found: Json, there: Mapping[str, str]) -> bool:
-    """Return whether an object is being deleted, or will be because all its owners are gone.
+    """Return whether an object is being deleted, or will be garbage-collected because its owners are gone.
 
-    `there`: the uids of existing possible owners, by kind. An owner that was created again has another uid.
+    `there` maps each kind of possible owner to its current uid. A recreated owner has a different uid.
     """
     about = found["metadata"]
     owners = about.get("ownerReferences", ())

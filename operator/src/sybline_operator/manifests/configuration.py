@@ -54,7 +54,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def _trimmed(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return settings without white space around their values, because members of release 0.1.0 refuse most of it."""
+    """Strip white space around the values, because members of release 0.1.0 reject most of it."""
     return {
         key: _trimmed(value) if isinstance(value, Mapping) else trim(value) if isinstance(value, str) else value
         for key, value in settings.items()
@@ -75,22 +75,22 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def drain_s(wanted: Wanted) -> float:
-    """Return how long members accept new connections after they were told to stop."""
+    """Return how long a terminating member keeps accepting connections."""
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
     return DRAIN_S_DEFAULT if chosen is None else float(chosen)
 
 
 def restart_settings(wanted: Wanted) -> Json:
-    """Return the keys that members read when they start, and only then."""
+    """Return the settings that members read only at startup."""
     return _part(broker_settings(wanted), live=False)
 
 
 def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -> str:
-    """Return the text of the configuration file: the start settings in force, and the live keys of the spec.
+    """Render the configuration file from the current startup settings and the spec's live settings.
 
-    `starting_with`: the start settings of the pod template in force, so that a pod that is lost comes back unchanged;
-    None: there is no template yet. If the live keys of the spec do not fit them, the live keys of the `present` text
-    stay.
+    `starting_with` has the startup settings of the current pod template, so that a recreated pod comes back unchanged.
+    It is None if there is no template yet. If the spec's live settings are invalid together with them, those of the
+    `present` file are kept.
     """
     restart = restart_settings(wanted) if starting_with is None else starting_with
     for live in (_part(broker_settings(wanted), live=True), _part(_read(present), live=True)):
@@ -132,7 +132,7 @@ def _is_live(section: str, name: str) -> bool:
 
 
 def _merged(one: Json, other: Json) -> Json:
-    """Return both. A section of `one` may be null, because earlier versions accepted that in a spec."""
+    """Merge two trees. A section of `one` may be null, because earlier versions accepted that in a spec."""
     return {key: {**(one.get(key) or {}), **other[key]} if key in other else one[key] for key in {**one, **other}}
 
 
@@ -164,9 +164,9 @@ def config_map(wanted: Wanted, file: str) -> Json:
 
 
 def seed_config_map(wanted: Wanted, *, voters_awaited: int) -> Json:
-    """Return the permission for the first pod to found the cluster. It exists once, until the cluster is founded.
+    """Return the seed ConfigMap, which permits the first pod to bootstrap. It exists only until that is done.
 
-    Its members refuse messages until `voters_awaited` members vote, also those of clients that do not use the Service.
+    Members reject publishes until `voters_awaited` of them vote, even from clients that bypass the Service.
     """
     return {
         "apiVersion": "v1",
@@ -177,7 +177,7 @@ def seed_config_map(wanted: Wanted, *, voters_awaited: int) -> Json:
 
 
 def peer_secret(wanted: Wanted, secret: str) -> Json:
-    """Return the Secret by which members trust each other."""
+    """Return the Secret with which members authenticate each other."""
     return _secret(wanted, wanted.names.peer_secret, {SECRET_KEY: secret})
 
 

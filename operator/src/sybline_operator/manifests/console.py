@@ -16,7 +16,7 @@ _MOUNTED: Final = "/etc/sybline"  # each volume under its name
 
 
 def deployment(wanted: Wanted) -> Json:
-    """Return the Deployment. One pod is enough, because a restart costs nothing but a moment."""
+    """Return the Deployment. One replica is enough, because the console is stateless."""
     spec, names = wanted.spec, wanted.names
     return {
         "apiVersion": DEPLOYMENT[0],
@@ -82,7 +82,7 @@ def _volumes(wanted: Wanted) -> list[Json]:
 
 
 def service(wanted: Wanted) -> Json:
-    """Return the Service that `kubectl port-forward` and the Ingress lead to."""
+    """Return the Service behind `kubectl port-forward` and the Ingress."""
     return {
         "apiVersion": SERVICE[0],
         "kind": SERVICE[1],

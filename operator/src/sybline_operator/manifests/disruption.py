@@ -9,7 +9,7 @@ BUDGET: Final = ("policy/v1", "PodDisruptionBudget")
 
 
 def disruption_budget(wanted: Wanted, *, pods_needed: int) -> Json:
-    """Return the PodDisruptionBudget that keeps so many pods ready."""
+    """Return a PodDisruptionBudget that keeps `pods_needed` pods ready."""
     return {
         "apiVersion": BUDGET[0],
         "kind": BUDGET[1],
@@ -19,7 +19,7 @@ def disruption_budget(wanted: Wanted, *, pods_needed: int) -> Json:
 
 
 def service_account(wanted: Wanted) -> Json:
-    """Return the account of the pods, which has no rights and no token."""
+    """Return the pods' ServiceAccount, which has no permissions and no token."""
     return {
         "apiVersion": "v1",
         "kind": "ServiceAccount",

@@ -1,8 +1,7 @@
-"""Describes the parts of a pod template, to name the reasons for a restart. Pure.
+"""Summarises the inputs of a pod template, so that the reasons for a restart can be named.
 
-The description is in an annotation of the template, and so of every pod. It cannot be derived from the template itself,
-because the API server adds defaults. It is no part of the template's hash, so that a better description restarts no
-member.
+The summary is an annotation of the template, and so of every pod. It cannot be derived from the template itself,
+because the API server adds defaults. It is excluded from the template's hash, so that changing it restarts no member.
 """
 
 import json
@@ -17,23 +16,23 @@ MADE_OF_ANNOTATION: Final = "sybline.io/made-of"
 
 @dataclass(frozen=True, slots=True)
 class MadeOf:
-    """The parts of one template. A new part needs a default, because older descriptions do not have it."""
+    """The inputs of one pod template. A new field needs a default, because older annotations lack it."""
 
-    spec: str  # digest of the user's spec; if it is the same and the template differs, the operator has changed
+    spec: str  # Digest of the user's spec. If only the template differs, the operator has changed.
     image: str
     resources: Json
-    settings: Json  # the broker's keys that need a restart, as its file begins with them
+    settings: Json  # The broker settings that need a restart.
     scheduling: str  # digests, because the values are too long for one line
     extras: str
     definitions: str = ""  # digest
 
     def annotation(self) -> str:
-        """Return it as the text of an annotation."""
+        """Serialise the summary as an annotation value."""
         return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
 
 
 def read_made_of(annotation: str) -> MadeOf | None:
-    """Return the parts in an annotation, without those that only a later version knows; None: it is not valid."""
+    """Parse an annotation, ignoring fields of later versions. Return None if it is invalid."""
     known = {field.name for field in fields(MadeOf)}
     try:
         return MadeOf(**{key: value for key, value in json.loads(annotation).items() if key in known})
@@ -42,7 +41,7 @@ def read_made_of(annotation: str) -> MadeOf | None:
 
 
 def made_of(wanted: Wanted, settings: Json) -> MadeOf:
-    """Return the parts of the wanted template. `settings`: the keys that need a restart."""
+    """Summarise the desired template. `settings` are the broker settings that need a restart."""
     spec = wanted.spec
     scheduling = spec.scheduling.model_dump(exclude_defaults=True)
     extras: Json = {
@@ -51,7 +50,7 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         "tls": [spec.tls.enabled, spec.tls.client_auth],
     }
     if spec.pepper_secret_ref is not None:
-        # This and the next ones only if they are set: an additional key would look like a change to every older pod.
+        # Optional keys are added only when set, because a new key would look like a change to every older pod.
         extras["pepper"] = spec.pepper_secret_ref.model_dump()
     if spec.sessions.used_redis is not None:
         extras["sessions"] = spec.sessions.model_dump(exclude_defaults=True)

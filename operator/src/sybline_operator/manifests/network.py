@@ -11,7 +11,7 @@ from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER
 
 POLICY: Final = ("networking.k8s.io/v1", "NetworkPolicy")
 NAMESPACE_LABEL: Final = "kubernetes.io/metadata.name"  # Kubernetes sets it on every namespace
-# No pod has this label, so a Service with this selector leads to no pod.
+# No pod has this label, so a Service with this selector has no endpoints.
 CLOSED: Final = {"sybline.io/waits-for": "majority"}
 
 
@@ -30,7 +30,7 @@ def _rest_port(wanted: Wanted) -> Json:
 
 
 def peer_service(wanted: Wanted) -> Json:
-    """Return the headless Service. It names pods before they are ready, because they become ready only together."""
+    """Return the headless Service. It publishes unready pods, because members can only become ready together."""
     return {
         "apiVersion": "v1",
         "kind": "Service",
@@ -41,7 +41,7 @@ def peer_service(wanted: Wanted) -> Json:
             "selector": wanted.names.selector,
             "ports": [
                 _port("peer"),
-                # Without appProtocol, a mesh takes the name for the protocol, and so expects plain text.
+                # Without appProtocol, a mesh takes the name for the protocol, and so expects plaintext.
                 _grpc_port(wanted),
                 {**_port("http"), "appProtocol": _protocol(wanted, plain="http")},
                 _rest_port(wanted),
@@ -51,7 +51,7 @@ def peer_service(wanted: Wanted) -> Json:
 
 
 def client_service(wanted: Wanted, *, is_open: bool = True) -> Json:
-    """Return the Service of the pods that serve. Until it is open, it leads to no pod."""
+    """Return the client Service. It has no endpoints unless `is_open` is set."""
     service = wanted.spec.service
     ranges = service.load_balancer_source_ranges
     return {
@@ -71,31 +71,31 @@ def client_service(wanted: Wanted, *, is_open: bool = True) -> Json:
 
 
 def is_open(service: Json) -> bool:
-    """Return whether a client Service leads to members."""
+    """Return whether a client Service selects the members."""
     return not CLOSED.keys() & service["spec"].get("selector", {}).keys()
 
 
 def outside_address(service: Json) -> str | None:
-    """Return the address for clients outside Kubernetes; None: there is none, or not yet."""
+    """Return the address for clients outside Kubernetes, or None if there is none yet."""
     for ingress in service.get("status", {}).get("loadBalancer", {}).get("ingress", ()):
         return join_address(ingress.get("hostname") or ingress["ip"], CLIENT_PORT)
     spec = service["spec"]
     node_ports = {each.get("port"): each.get("nodePort") for each in spec.get("ports", ())}
     port = node_ports.get(CLIENT_PORT) if spec.get("type") == "NodePort" else None
-    # With the policy Local, a node without a member does not answer.
+    # With the policy Local, a node without a member does not respond.
     node = "node of a member" if spec.get("externalTrafficPolicy") == "Local" else "any node"
     return f"<{node}>:{port}" if port else None
 
 
 def _protocol(wanted: Wanted, *, plain: str) -> str:
-    """Return the protocol of a port, for gateways and meshes. `plain`: the one without TLS."""
-    # With "https", Azure's load balancers request a page as a health check. gRPC has no page, so they would refuse
+    """Return the appProtocol of a port, for gateways and meshes. `plain` is the value without TLS."""
+    # With "https", Azure's load balancers request a page as a health check. gRPC has no page, so they would reject
     # every client.
     return "tls" if wanted.spec.tls.enabled else plain
 
 
 def network_policy(wanted: Wanted) -> Json:
-    """Return the policy. Members and the operator reach the ports they need, other programs what the spec allows."""
+    """Return the NetworkPolicy, which admits members, the operator, and the peers that the spec allows."""
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
     beside = _ports_beside_the_broker(wanted)
@@ -118,7 +118,7 @@ def network_policy(wanted: Wanted) -> Json:
 
 
 def _ports_beside_the_broker(wanted: Wanted) -> list[Json]:
-    """Return the ports that side containers declare, because a declared port is meant to be reached."""
+    """Return the ports that sidecars declare, because a declared port is meant to be reached."""
     return [
         {"protocol": port.get("protocol", "TCP"), "port": port["containerPort"]}
         for container in wanted.spec.pod_template.containers
@@ -154,7 +154,7 @@ def _rules_for(peers: list[Json] | None, ports: list[Json]) -> list[Json]:
 
 
 def _strict(peer: Json) -> Json:
-    """Write 192.0.2.5/24 as 192.0.2.0/24, because Kubernetes 1.36 refuses the first form."""
+    """Normalise 192.0.2.5/24 to 192.0.2.0/24, because Kubernetes 1.36 rejects the first form."""
     block = peer.get("ipBlock")
     if not block:
         return peer

@@ -40,16 +40,15 @@ from sybline_operator.resource.spec import DEFINITIONS_VOLUME
 
 DEFINITIONS_DIRECTORY: Final = "/etc/sybline/definitions"
 USER_ID: Final = 10_001
-# For a member to stop, besides the time in which it accepts new connections: calls under way end within 22 s, and the
-# log is synced within 10 s.
+# Shutdown time on top of the drain period: in-flight calls finish within 22 s, and the log is synced within 10 s.
 STOP_S: Final = 37
 # For members whose spec names no resources. Without requests, they would be killed first when a node is short of
-# memory, and would get the processor last, which causes elections. A million waiting messages take 105 to 131 MiB
+# memory, and would get CPU last, which causes elections. A million waiting messages take 105 to 131 MiB
 # (docs/performance.md).
 DEFAULT_RESOURCES: Final[Json] = {"requests": {"cpu": "100m", "memory": "128Mi"}}
-# Waits until the member serves. A probe over HTTP would fail until then, and leave Warnings at every start. In a new
-# cluster, a member waits until the node of the first one has its image. A member without a quorum must not be
-# restarted, so the wait ends. "{}" are the class of the connection and the time until then.
+# The startup probe's script waits until the member is ready. An HTTP probe would fail until then, and record Warnings
+# at every start. In a new cluster, a member waits until the first member's node has pulled the image. The wait is
+# bounded, because a member without a quorum must not be restarted. The placeholders are the connection and that bound.
 _STARTED: Final = """
 import http.client, sys, time
 def ask(path):
@@ -66,8 +65,8 @@ while True:
         pass
     time.sleep(0.5)
 """
-STARTS_S: Final = 240  # until this probe succeeds with a member that is not ready
-ATTEMPT_S: Final = 300  # for one attempt of this probe
+STARTS_S: Final = 240  # After this time the startup probe succeeds even if the member is unready.
+ATTEMPT_S: Final = 300  # Timeout of one startup probe attempt.
 TMP: Final = "tmp"  # a volume whose files may be deleted with the pod
 # Lists such volumes. Otherwise the Cluster Autoscaler never removes a node with a member.
 MOVABLE_ANNOTATION: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
@@ -78,11 +77,10 @@ NODE: Final = "kubernetes.io/hostname"
 def stateful_set(
     wanted: Wanted, *, replicas: int, template: Json, storage_size: str, storage_class: str | None, generation: int
 ) -> Json:
-    """Return the StatefulSet. `template`: the new one only when a roll may begin, because restarts are announced.
+    """Return the StatefulSet. Pass a new `template` only when a rollout may begin.
 
-    Size and class of the disks are those in force, because claim templates cannot be changed. `generation`: the
-    generation after this write. It is stored in an annotation, so that later changes by others are recognised and
-    undone.
+    The storage size and class must be the current ones, because claim templates are immutable. `generation` is the
+    generation after this write. It is stored in an annotation, so that third-party edits are detected and reverted.
     """
     claim: Json = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage_size}}}
     if storage_class is not None:
@@ -99,7 +97,7 @@ def stateful_set(
         "selector": {"matchLabels": wanted.names.selector},
         "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
     }
-    # The owner's uid is included, because the resource may have been deleted and created again.
+    # The owner's uid is included, because the resource may have been deleted and recreated.
     left = {LEFT_ANNOTATION: f"{generation}-{digest([always, wanted.owner.uid])}"}
     return {
         "apiVersion": "apps/v1",
@@ -136,12 +134,12 @@ def pod_template(wanted: Wanted) -> Json:
 
 
 def template_hash(template: Json) -> str:
-    """Return the hash in a template; "": it was removed, or the template is not ours."""
+    """Return the hash annotation of a template, or "" if it was removed or the template is not ours."""
     return str(template.get("metadata", {}).get("annotations", {}).get(TEMPLATE_ANNOTATION, ""))
 
 
 def image_of(template: Json) -> str:
-    """Return the broker's image in a template; "": the container was removed."""
+    """Return the broker's image in a template, or "" if the container was removed."""
     containers = template.get("spec", {}).get("containers", ())
     return next((str(each["image"]) for each in containers if each["name"] == BROKER), "")
 
@@ -288,7 +286,7 @@ def _probe(wanted: Wanted, path: str) -> Json:
 def _startup_probe(wanted: Wanted) -> Json:
     """Return the only probe that counts until a member has started, because reading a long log takes time."""
     connection = f'HTTPConnection("127.0.0.1", {HTTP_PORT})'
-    if wanted.spec.tls.enabled:  # no proof is needed, because the member connects to itself
+    if wanted.spec.tls.enabled:  # The member connects to itself, so no verification is needed.
         unverified = "context=__import__('ssl')._create_unverified_context()"
         connection = f'HTTPSConnection("127.0.0.1", {HTTP_PORT}, {unverified})'
     command = ["python3", "-c", _STARTED.format(connection, STARTS_S)]
@@ -310,7 +308,7 @@ def _given_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     if redis:
         yield REDIS_DIRECTORY, _projected(REDIS_VOLUME, redis)
     if (given := spec.definitions) is not None:
-        # If both have a key, the last one counts.
+        # If both have a key, the last source wins.
         sources: list[Json] = [{"secret": {"name": given.secret_name}}] if given.secret_name else []
         sources += [{"configMap": {"name": given.config_map_name}}] if given.config_map_name else []
         yield DEFINITIONS_DIRECTORY, _projected(DEFINITIONS_VOLUME, sources)
@@ -335,9 +333,9 @@ RESTRICTED: Final[Json] = {
 
 
 def restricted(container: Json) -> Json:
-    """Return a side container with the broker's restrictions. Settings that loosen them were refused before."""
+    """Return a sidecar with the broker's restrictions. Validation has already rejected looser settings."""
     given = container.get("securityContext") or {}
-    own = {key: value for key, value in given.items() if value is not None}  # null names nothing
+    own = {key: value for key, value in given.items() if value is not None}  # Null means unset.
     added = own.get("capabilities", {}).get("add")
     capabilities = {"drop": ["ALL"], **({"add": added} if added else {})}
     return {**container, "securityContext": {**RESTRICTED, **own, "capabilities": capabilities}}

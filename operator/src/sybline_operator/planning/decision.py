@@ -8,21 +8,21 @@ from sybline_operator.planning.steps import Step
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """The wanted state, taken from the spec."""
+    """The desired state, derived from the spec."""
 
     replicas: int
     template_hash: str
-    delete_claims: bool = False  # of members that left by scaling down
+    delete_claims: bool = False  # Delete the claims of members that are scaled down.
     paused: bool = False
-    spec_refused: str = ""  # why the spec cannot be carried out; the cluster is watched as it is
-    may_restart: bool = True  # the spec, an approval or a window allows it
-    may_mend: bool = True  # pods that cannot run may be replaced in any case
+    spec_refused: str = ""  # Why the spec is invalid; the cluster is then only observed.
+    may_restart: bool = True  # The policy, an approval or a window allows a restart.
+    may_mend: bool = True  # Pods that cannot run may be replaced regardless.
     changes_place: bool = True  # the new template may change which nodes can run the pods
     restart_why: str = "its template changed"
     made_of: str = ""  # annotation of the template
     storage_size: str = "10Gi"  # of each disk
     may_share_nodes: bool = False  # the spec asks for no spread over nodes
-    recovery: str = ""  # the request to go on without the quorum, as the annotation has it
+    recovery: str = ""  # The value of the recover-quorum annotation.
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class Plan:
 
     step: Step | None = None
     waiting: str = ""
-    refusal: Refusal | None = None  # set if the wait may never end by itself
+    refusal: Refusal | None = None  # Set if the wait may never end by itself.
 
     @property
     def is_done(self) -> bool:

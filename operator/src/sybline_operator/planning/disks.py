@@ -1,10 +1,10 @@
-"""Grows the disks of a cluster while its members run, and decides which disks are deleted with the resource. Pure.
+"""Plans online volume expansion, and decides which claims are deleted with the resource. Pure.
 
-Each claim requests the new size, and the provisioner grows the disk. Then the StatefulSet is deleted without its pods
-and created again, because its claim templates cannot be changed. Each step may be repeated.
+Each claim requests the new size, and the provisioner expands the volume. Then the StatefulSet is deleted without its
+pods and recreated, because its claim templates are immutable. Each step is idempotent.
 
-The resource owns the disks that are to be deleted with it. The StatefulSet owns none, because it is also deleted alone:
-by mistake, or to be created again.
+The resource owns the claims that are to be deleted with it. The StatefulSet owns none, because it may be deleted alone,
+by mistake or to be recreated.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
 
 def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None:
-    """Return the next step towards the size; None: there is none now."""
+    """Return the next step towards the size, or None if there is none now."""
     small = _smaller(size, seen)
     if hindrance(size, seen):
         return None  # grow all disks or none
@@ -31,7 +31,7 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
 
 
 def hindrance(size: str, seen: Observed) -> str:
-    """Return why the disks cannot grow; "": they can, or they have the size."""
+    """Return why the volumes cannot be expanded, or "" if nothing prevents it."""
     small = _smaller(size, seen)
     refused = [claim for claim in small if claim.refused]
     if refused:
@@ -45,7 +45,7 @@ def hindrance(size: str, seen: Observed) -> str:
 
 
 def waited_for(size: str, seen: Observed) -> str:
-    """Return the disk that has requested the size and does not have it yet; "": none."""
+    """Describe the first volume that is still being expanded, or return "" if there is none."""
     for claim in _in_use(seen):
         if claim.capacity_bytes < bytes_of(size) <= claim.requested_bytes:
             return f"{claim.name} grows to {size}" + (claim.resizing and f", {claim.resizing}")
@@ -55,8 +55,8 @@ def waited_for(size: str, seen: Observed) -> str:
 def template_size(size: str, seen: Observed) -> str:
     """Return the size for the claim template of the StatefulSet.
 
-    An existing StatefulSet keeps its size. A new one gets the wanted size if every disk has it, otherwise the size of
-    the smallest disk, because `storage.size` may be taken back to that.
+    An existing StatefulSet keeps its size. A new one gets the desired size if every disk has it, otherwise the size of
+    the smallest disk, because `storage.size` may be reverted to that.
     """
     if seen.workload is not None:
         return seen.workload.storage_size
@@ -70,7 +70,7 @@ def _smaller(size: str, seen: Observed) -> list[ClaimSeen]:
 
 
 def _in_use(seen: Observed) -> list[ClaimSeen]:
-    """Return the disks of present and wanted pods by ordinal. Disks that scaling down left are not included."""
+    """Return the disks of present and desired pods by ordinal. Disks that scaling down left are not included."""
     if seen.workload is None and not seen.lasting_pods:  # all pods were deleted, and all come back
         return [claim for claim in seen.claims.values() if claim.is_growable]
     wanted = range(seen.workload.replicas) if seen.workload is not None else ()
@@ -96,7 +96,7 @@ def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
 def _is_of_a_member(claim: ClaimSeen, seen: Observed) -> bool:
     """Return whether the disk belongs or belonged to a member. Other disks were created by users.
 
-    Before the cluster is founded, its pods may have found disks of another program under their names.
+    Before the cluster is bootstrapped, its pods may have found disks of another program under their names.
     """
     ordinal = seen.names.ordinal_of_claim(claim.name)
     has_pod = seen.workload is not None and ordinal is not None and ordinal < seen.workload.replicas

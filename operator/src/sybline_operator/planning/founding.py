@@ -1,4 +1,4 @@
-"""Founds a cluster: once, by its first pod, and only if no disk belongs to a cluster already. Pure."""
+"""Plans the bootstrap, which happens once, on the first pod, and only if no disk belongs to a cluster. Pure."""
 
 from collections.abc import Sequence
 
@@ -19,9 +19,9 @@ from sybline_operator.planning.steps import (
 
 
 def next_founding(goal: Goal, seen: Observed) -> Plan | None:
-    """Return the next step towards a recorded founding; None: the founding is recorded."""
+    """Return the next bootstrap step, or None once the bootstrap is recorded."""
     if seen.founded_uid:
-        # The permission is left over if the operator crashed before it was removed.
+        # The seed is left over if the operator crashed before deleting it.
         return Plan(RecordFounding(seen.founded_uid)) if seen.has_seed else None
     going = _await_deletion(goal, seen)
     if going is not None:
@@ -42,7 +42,7 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
     """Wait while objects of an earlier resource with this name are being deleted.
 
     Their pods may still serve, on disks that are deleted with them. If that cluster was recorded, the operator would
-    wait for it for ever. If a disk stays, the cluster that answers is this one, and only its record was lost.
+    wait for it forever. If a disk stays, the cluster that responds is this one, and only its record was lost.
     """
     workload = seen.workload
     if workload is not None and workload.deleting:
@@ -61,16 +61,16 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _look_at_disks(goal: Goal, seen: Observed) -> Plan | None:
-    """Find out what is on disks that exist although no founding is recorded.
+    """Inspect disks that exist although no bootstrap is recorded.
 
-    The record is deleted with the resource, but disks and messages stay. A permission to found before all disks are
+    The record is deleted with the resource, but disks and messages stay. Permitting a bootstrap before all disks are
     read could create a second cluster beside the first.
     """
     uids = recovery.known_uids(seen)
     if len(uids) == 1:
         return Plan(RecordFounding(min(uids)))
     if uids or seen.workload is None:
-        # The permission was meant for empty disks, so no pod may start with it now.
+        # The seed was meant for empty disks, so no pod may start with it now.
         return Plan(WithdrawFounding()) if seen.has_seed else heal(goal, seen)
     needed = replicas_needed(goal, seen)
     if seen.workload.replicas < needed:
@@ -87,7 +87,7 @@ def _look_at_disks(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _tell_unknown(claims: Sequence[str], seen: Observed) -> str:
-    """Return the text about disks that may have messages. Do not advise to delete a disk before its member answered."""
+    """Describe disks that may hold messages. Deletion is not advised while their members may still respond."""
     asked = [claim for claim in claims if _may_answer_soon(seen.names.pod_of(claim), seen)]
     if asked:
         return f"finds out what is on {', '.join(asked)}"
@@ -99,13 +99,13 @@ def _tell_unknown(claims: Sequence[str], seen: Observed) -> str:
 
 def _may_answer_soon(name: str, seen: Observed) -> bool:
     pod = seen.pod_named(name)
-    if pod is None:  # the controller creates all pods at once, so a pod that is missing later was refused
+    if pod is None:  # the controller creates all pods at once, so a pod that is missing later was rejected
         return seen.workload is not None and not seen.workload.is_followed
     return name not in seen.statuses and pod.unready_s < limits.START_S
 
 
 def _renew_first(seen: Observed) -> Plan:
-    """Give the first pod a new disk. On the old one its member waits to be added, and never founds the cluster."""
+    """Give the first pod a new disk. On the old one its member waits to be added, and never bootstraps the cluster."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
     if pod is None or claim is None or pod.running_s < limits.FOUNDING_S:

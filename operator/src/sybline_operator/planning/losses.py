@@ -1,7 +1,7 @@
-"""How many nodes, disks and pods a cluster can lose now. Pure.
+"""Computes how many nodes, disks and pods a cluster can lose now. Pure.
 
-`tolerance` counts losses that the cluster survives, for the status. `pods_needed` tells Kubernetes the same, as the
-disruption budget for drains. `may_take_clients` lets clients connect only when a message would be on several disks.
+`tolerance` feeds the status, and `pods_needed` the disruption budget. `may_take_clients` admits clients only once a
+message would be replicated.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from typing import Final
 from sybline_operator.json_object import Json
 from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed
 
-TOO_FEW_VOTERS: Final = "TooFewVoters"  # reason of conditions until a majority has voted for the first time
+TOO_FEW_VOTERS: Final = "TooFewVoters"  # The condition reason until a majority first votes.
 
 
 def majority(members: int) -> int:
@@ -22,13 +22,13 @@ def majority(members: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """How many losses at the same time leave the cluster with a quorum, in the worst case."""
+    """The number of simultaneous failures that leave a quorum, in the worst case."""
 
     nodes: int
     disks: int
 
     def row(self) -> Json:
-        """Return it as the status shows it."""
+        """Return the value of status.tolerates."""
         return {
             "nodes": self.nodes,
             "disks": self.disks,
@@ -87,8 +87,8 @@ def _count(number: int, what: str) -> str:
 def may_take_clients(replicas: int, seen: Observed) -> bool:
     """Return whether clients may reach the members.
 
-    A new cluster begins with one voter, and its messages would be on one disk only. So clients wait until a majority of
-    `replicas` votes. After that the Service stays open, even if members are lost.
+    A new cluster begins with one voter, so its messages would be on one disk only. Clients therefore wait until a
+    majority of `replicas` votes. After that the Service stays open, even if members are lost.
     """
     return seen.was_open or len(seen.voters) >= majority(replicas)
 
@@ -103,7 +103,7 @@ def was_open(status: Json) -> bool:
 
 
 def pods_needed(replicas: int, seen: Observed) -> int | None:
-    """Return how many pods must stay ready during evictions; None: a single member, whose drain is never blocked.
+    """Return the budget's minAvailable, or None for a single member, whose drain is never blocked.
 
     If the claim of a needed disk was deleted, no pod may go, because the eviction would destroy the disk.
 
@@ -119,7 +119,7 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
         pods = max(seen.workload.replicas if seen.workload else replicas, len(seen.pods))
         if pods == 1:
             return None
-        # Members may refuse the operator's login for a long time, and a drain must not wait for that.
+        # Members may reject the operator's login for a long time, and a drain must not wait for that.
         return pods - 1 if seen.has_leader else pods
     if len(membership.members) == 1:
         return None
@@ -139,7 +139,7 @@ def _ready_without_member(membership: MembershipSeen, seen: Observed) -> int:
 
 
 def _unnoticed(membership: MembershipSeen, seen: Observed) -> int:
-    """Return how many unfit voters Kubernetes does not notice, because their pods are ready or do not exist."""
+    """Count the unhealthy or lagging voters that Kubernetes misses, because their pods are ready or absent."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(
         (voter.name in ready or voter not in seen.own_members) and not voter.is_fit for voter in membership.voters

@@ -25,7 +25,7 @@ def heal(goal: Goal, seen: Observed) -> Plan | None:
             continue
         if (may_write or pod.template == in_force) and _may_start_again(pod, goal):
             continue
-        # A pod without a node is helped only by a template that changes where it may run.
+        # An unscheduled pod is helped only by a template that changes where it may run.
         is_mended = pod.node or goal.may_restart or goal.changes_place
         if may_write and is_mended:
             return Plan(WriteTemplate(goal.restart_why))
@@ -36,7 +36,7 @@ def heal(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _lacks_refused_pods(seen: Observed, workload: WorkloadSeen) -> bool:
-    """Return whether pods are missing because the API server refuses them, for example because of a quota.
+    """Return whether pods are missing because the API server rejects them, for example because of a quota.
 
     A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.
     """
@@ -49,11 +49,11 @@ def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
     """Return whether a pod cannot start and may be deleted.
 
     - A pod whose container does not run serves no client, so it may go.
-    - A container that ends again and again runs only for moments. Its pod may go if the other members can do without
-      it, if they are too few to go on anyway, or if different templates prevent a quorum.
+    - A container that is in a crash loop and runs only for moments. Its pod may go if the other members can do without
+      it, if they are too few to continue anyway, or if different templates prevent a quorum.
     - A pod that has not been ready for long, without a known reason, may go if its template is outdated: the new
-      template may repair a volume or a side container. A member that catches up, or waits for another member, is fine.
-    - A pod on a node that does not answer may still run, so it stays.
+      template may repair a volume or a sidecar. A member that catches up, or waits for another member, is fine.
+    - A pod on a node that does not respond may still run, so it stays.
     """
     limit_s = limits.START_S if pod.running else limits.STUCK_S  # a running member may be reading a long log
     is_late = pod.template != goal.template_hash and pod.stuck_s >= limit_s
@@ -82,7 +82,7 @@ def _gets_on(pod: PodSeen, members: Sequence[MemberSeen], seen: Observed) -> boo
 
 
 def _waits_for_another(pod: PodSeen, seen: Observed) -> bool:
-    """Return whether a member answers and waits only for the other one, whose pod does not run."""
+    """Return whether a member responds and only waits for its peer, whose pod is not running."""
     others = [each.name for each in seen.recorded.values() if each.name != pod.name]
     running = {each.name for each in seen.pods if each.running and not each.trouble}
     return pod.name in seen.statuses and any(name not in running for name in others)
@@ -98,10 +98,10 @@ def _may_start_again(pod: PodSeen, goal: Goal) -> bool:
 
 
 def _are_kept_apart(goal: Goal, seen: Observed) -> bool:
-    """Return whether the quorum may be lost because the running pods have different templates.
+    """Return whether differing pod templates may have partitioned the members.
 
-    This is so if no member serves, the running pods have different templates, and the wanted template has not reached a
-    majority. If it has, another restart would not help, and the members that answer are left alone.
+    This is the case if no member is ready, the running pods have different templates, and the desired template has not
+    reached a majority. If it has, another restart would not help.
     """
     running = {pod.template for pod in seen.pods if pod.running and not pod.is_lost}
     have_it = sum(pod.template == goal.template_hash for pod in seen.pods)

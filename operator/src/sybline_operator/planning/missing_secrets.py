@@ -1,4 +1,4 @@
-"""Missing Secrets: which steps wait for them, and what the user is told. Pure."""
+"""Holds back steps that need missing Secrets, and explains how to restore them. Pure."""
 
 from collections.abc import Sequence
 
@@ -13,14 +13,14 @@ def await_secrets(plan: Plan, missing: Sequence[str], seen: Observed, *, has_cer
 
     No pod starts without them, so a member that is restarted would not come back. The user has to create some of them.
     The others are generated, and a quota may prevent that. Once there are disks, they are not generated again, because
-    members may use the old ones. A recovery must wait before it fences the other members, because it cannot go on
+    members may use the old ones. A recovery must wait before it fences the other members, because it cannot continue
     without the Secrets.
 
     `has_certificate`: the Secret that pods mount for TLS exists, or is not needed. Until the first certificate exists,
     the condition TLSReady says why it is missing.
     """
     founds = not seen.claims and isinstance(plan.step, PermitFounding | SetReplicas)
-    # Before the founding no member serves, and a pod may have to end so that its disk can be deleted.
+    # Before the bootstrap no member is ready, and a pod may have to terminate so that its disk can be deleted.
     restarts = bool(seen.founded_uid) and isinstance(plan.step, RestartPod | WriteTemplate | BeginRecovery)
     if missing and (founds or restarts):
         return Plan(waiting="; ".join(missing), refusal=Refusal.SPEC_REFUSED)

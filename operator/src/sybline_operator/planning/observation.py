@@ -1,4 +1,4 @@
-"""The observed state of one cluster, as data. It is read again for every reconcile.
+"""The observed state of one cluster, as data. It is read again forevery reconcile.
 
 `None` means that a value is not known, never that the thing does not exist.
 """
@@ -11,7 +11,7 @@ from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.names import Names
 
-# The scheduler's words if the provisioner has not made the disk, or there is no provisioner.
+# The scheduler's message while a volume has not been provisioned.
 NO_DISK_YET: Final = "unbound immediate PersistentVolumeClaims"
 
 
@@ -26,15 +26,15 @@ class PodSeen:
     node: str
     ready: bool
     terminating: bool
-    running: bool  # its container has started and not ended
-    template: str  # hash of the template that it was created from; "": not a template of ours
-    trouble: str = ""  # why its container does not run, in the words of Kubernetes
-    made_of: str = ""  # annotation of its template
-    is_lost: bool = False  # its node does not answer, so it may still run
-    is_gated: bool = False  # its containers are ready, but a readiness gate is closed
-    unready_s: float = 0.0  # for how long it has not been ready; 0: it is
-    stuck_s: float = 0.0  # of that, since a container of it last started or ended
-    running_s: float = 0.0  # for how long its container has run
+    running: bool  # Its container has started and not exited.
+    template: str  # Hash of its pod template; empty if the template is not ours.
+    trouble: str = ""  # The reason that Kubernetes gives if its container is not running.
+    made_of: str = ""  # The made-of annotation of its template.
+    is_lost: bool = False  # Its node is unreachable, so it may still be running.
+    is_gated: bool = False  # Its containers are ready, but a readiness gate is closed.
+    unready_s: float = 0.0  # How long it has been unready; 0 if it is ready.
+    stuck_s: float = 0.0  # The part of `unready_s` since a container last started or exited.
+    running_s: float = 0.0  # How long its container has been running.
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,38 +44,38 @@ class WorkloadSeen:
     replicas: int
     template: Json
     template_hash: str
-    storage_size: str  # that new claims get
+    storage_size: str  # The size in the claim template.
     uid: str = ""
-    generation: int = 0  # each change of its spec raises it
-    left: str = ""  # annotation: how the last reconcile left it
-    deleting: bool = False  # also if it will be deleted, because its owner is gone
-    made_of: str = ""  # annotation of the template
-    is_followed: bool = True  # its controller has acted on this generation
-    storage_class: str | None = None  # that new claims ask for; None: the default of Kubernetes
-    refused: str = ""  # why it could not be created again, if that is needed
+    generation: int = 0  # Incremented by each change of its spec.
+    left: str = ""  # The annotation that records the operator's last write.
+    deleting: bool = False  # Also true if its owner is gone and it awaits garbage collection.
+    made_of: str = ""  # The made-of annotation of the template.
+    is_followed: bool = True  # Its controller has observed this generation.
+    storage_class: str | None = None  # The class in the claim template; None means the default class.
+    refused: str = ""  # Why it could not be recreated, if expansion needs that.
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimSeen:
-    """The claim of a disk."""
+    """A PersistentVolumeClaim."""
 
     name: str
-    uid: str  # another uid is another disk
+    uid: str  # A different uid means a different disk.
     requested_bytes: int
-    capacity_bytes: int  # 0: not told yet
+    capacity_bytes: int  # 0 until the provisioner reports it.
     bound: bool
-    deleting: bool = False  # also if it will be deleted, because its owner is gone
-    node: str = ""  # the disk was made for it, and may be tied to it
-    resizing: str = ""  # the provisioner's message about a resize under way
-    refused: str = ""  # why it may not grow, if that is needed
-    storage_class: str = ""  # "": none, as where Kubernetes has no default
-    is_labelled: bool = True  # the StatefulSet labels its claims; a restored claim may have no labels
-    owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone
+    deleting: bool = False  # Also true if its owner is gone and it awaits garbage collection.
+    node: str = ""  # The node that the volume was provisioned for, and may be tied to.
+    resizing: str = ""  # The provisioner's message about a resize in progress.
+    refused: str = ""  # Why it cannot be expanded, if it is too small.
+    storage_class: str = ""  # Empty if it has none, as when there is no default class.
+    is_labelled: bool = True  # The StatefulSet labels its claims; a restored claim may have no labels.
+    owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone.
     version: str = ""  # resourceVersion
 
     @property
     def is_growable(self) -> bool:
-        """Return whether the claim has a disk. Otherwise its size cannot be changed."""
+        """Return whether the claim is bound and not being deleted, as expansion requires."""
         return self.bound and not self.deleting
 
 
@@ -85,7 +85,7 @@ class IdentitySeen:
 
     id: int
     name: str  # the member's own name
-    cluster_uid: int  # 0: it belongs to no cluster yet
+    cluster_uid: int  # 0 if it belongs to no cluster yet.
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ class Recorded:
     """The record of a member in the status."""
 
     name: str
-    claim_uid: str  # "": not known yet
+    claim_uid: str  # Empty if not known yet.
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,9 +130,9 @@ class MembershipSeen:
     committed: bool
     term: int
     members: tuple[MemberSeen, ...]
-    state_version: int = 0  # of the replicated state; 0: the members run a release that does not report it
-    state_version_held_back_because: str = ""  # the members that keep it there; "": none does
-    voters_awaited: int = 0  # the members refuse messages until so many vote; 0: they take them
+    state_version: int = 0  # Version of the replicated state; 0 if the members' release does not report it.
+    state_version_held_back_because: str = ""  # Names the members that prevent a higher version, if any.
+    voters_awaited: int = 0  # Members reject publishes until this many vote; 0 if they accept them.
 
     @property
     def voters(self) -> tuple[MemberSeen, ...]:
@@ -157,24 +157,24 @@ class MemberStatusSeen:
     """The status that a member reports about itself, also without a leader."""
 
     id: int
-    cluster_uid: int  # 0: it belongs to no cluster yet
+    cluster_uid: int  # 0 if it belongs to no cluster yet.
     configuration_version: int
     removed: bool  # it knows that it was removed from the cluster
     ready: bool
     not_ready_because: str
-    version: str  # of its program
+    version: str  # Its Sybline version.
     term: int
     last_index: int
     commit_index: int
-    publishes_refused_because: str  # "": publishes are accepted
-    config_sha256: str  # of the last accepted configuration file; "": it has none
+    publishes_refused_because: str  # Empty while publishes are accepted.
+    config_sha256: str  # Digest of the last accepted configuration file, if any.
     settings_pending: tuple[str, ...]  # keys that wait for a restart
-    settings_refused_because: str  # "": the file is in force
-    last_log_term: int = 0  # of its last entry
-    configured: tuple[ConfiguredSeen, ...] = ()  # in its newest configuration, committed or not
-    short_of: tuple[str, ...] = ()  # resources that it has almost used up, such as disk
-    settings_outweighed: tuple[str, ...] = ()  # what its configuration says and the cluster does not do
-    session_store_unreachable_because: str = ""  # "": logins are taken
+    settings_refused_because: str  # Empty if the file was applied.
+    last_log_term: int = 0  # The term of its last entry.
+    configured: tuple[ConfiguredSeen, ...] = ()  # Its latest configuration, committed or not.
+    short_of: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
+    settings_outweighed: tuple[str, ...] = ()  # Configured values that the cluster overrides.
+    session_store_unreachable_because: str = ""  # Empty while logins work.
 
     @property
     def is_new(self) -> bool:
@@ -184,7 +184,7 @@ class MemberStatusSeen:
 
 @dataclass(frozen=True, slots=True)
 class StopVerdict:
-    """The broker's answer to: may this member be stopped now?"""
+    """The members' verdict on whether one of them may be stopped now."""
 
     allowed: bool
     reason: str
@@ -193,7 +193,7 @@ class StopVerdict:
 
 @dataclass(frozen=True, slots=True)
 class Victim:
-    """A pod and a claim that must be gone before the survivor may go on alone; "": there is none."""
+    """A pod and claim to fence before the survivor continues alone. A uid is empty if the object is missing."""
 
     pod: str
     pod_uid: str
@@ -207,7 +207,7 @@ class RecoveryRecord:
 
     request: str
     pod: str
-    pod_uid: str  # of the survivor's pod that runs without an order
+    pod_uid: str  # The survivor's pod from before the order, which has to be restarted.
     member: int
     configuration_version: int
     cluster_uid: int
@@ -220,11 +220,11 @@ class RecoveryRecord:
 class RecoverySeen:
     """The progress of a recovery."""
 
-    record: RecoveryRecord | None = None  # None: none is under way
+    record: RecoveryRecord | None = None  # None unless a recovery is in progress.
     is_ordered: bool = False  # the survivor may read its order
     is_unreadable: bool = False  # the ConfigMap exists and is not a record
-    without_quorum_s: float = 0.0  # for how long QuorumHealthy has been False
-    completed: str = ""  # the request that was carried out last
+    without_quorum_s: float = 0.0  # How long QuorumHealthy has been False.
+    completed: str = ""  # The last request that was completed.
     taken_back: str = ""  # a cancelled request; the user must make it again
 
 
@@ -236,24 +236,24 @@ class Observed:
     workload: WorkloadSeen | None
     pods: tuple[PodSeen, ...] = ()
     membership: MembershipSeen | None = None
-    identities: Mapping[str, IdentitySeen] = field(default_factory=dict)  # by pod, without connected members
+    identities: Mapping[str, IdentitySeen] = field(default_factory=dict)  # By pod; omits connected members.
     verdicts: Mapping[int, StopVerdict] = field(default_factory=dict)  # by member id
     statuses: Mapping[str, MemberStatusSeen] = field(default_factory=dict)  # by pod
-    shut: frozenset[str] = frozenset()  # pods whose members refuse the operator's account
+    shut: frozenset[str] = frozenset()  # Pods whose members reject the operator's credentials.
     claims: Mapping[str, ClaimSeen] = field(default_factory=dict)  # by name
     recorded: Mapping[int, Recorded] = field(default_factory=dict)  # by member id
     revision: Json | None = None  # pod template of a StatefulSet that is gone and left its pods
     recovery: RecoverySeen = RecoverySeen()
     settings_file: str = ""  # the members' configuration file, as the API server has it
-    has_seed: bool = False  # the permission to found the cluster exists
-    locked_out: str = ""  # why members, which may serve, do not answer the operator
-    in_the_way: str = ""  # an object of another owner that has the name of one of ours
-    founded_uid: int = 0  # as recorded in status when the cluster was founded; 0: not yet
+    has_seed: bool = False  # The seed ConfigMap exists, which permits the bootstrap.
+    locked_out: str = ""  # Why the operator cannot log in; members may still be serving.
+    in_the_way: str = ""  # A foreign object that has the name of one of ours.
+    founded_uid: int = 0  # The value of status.clusterUid; 0 before the bootstrap.
     outside_address: str | None = None  # for clients outside Kubernetes
-    is_open: bool = True  # the client Service leads to the members
-    was_open: bool = True  # as recorded in status; then it is never closed again
-    degraded_s: float = 0.0  # for how long the condition Degraded has been True
-    degraded_as: str = ""  # the reason that it had at the end of the last reconcile
+    is_open: bool = True  # The client Service selects the members.
+    was_open: bool = True  # The status says that it was open before, so it is never closed again.
+    degraded_s: float = 0.0  # How long Degraded has been True.
+    degraded_as: str = ""  # The reason of Degraded after the last reconcile.
 
     @property
     def has_leader(self) -> bool:
@@ -262,7 +262,7 @@ class Observed:
 
     @property
     def members(self) -> tuple[MemberSeen, ...]:
-        """Return the members; none: no quorum confirms a leader."""
+        """Return the members, or () if no leader has a quorum."""
         return self.membership.members if self.membership is not None else ()
 
     @property
@@ -283,7 +283,7 @@ class Observed:
 
     @property
     def leader(self) -> str:
-        """Return the name of the member that leads; "": a quorum confirms none."""
+        """Return the leader's name, or "" if no leader has a quorum."""
         return next((member.name for member in self.members if member.leads), "")
 
     @property
@@ -293,7 +293,7 @@ class Observed:
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
     def own_status(self, member: int, name: str) -> MemberStatusSeen | None:
-        """Return the status of a member; None: its pod does not answer, or answers for another member."""
+        """Return the status of a member, or None if its pod does not respond, or responds for another member."""
         status = self.statuses.get(name)
         return status if status is not None and status.id == member else None
 
@@ -305,7 +305,7 @@ class Observed:
         return claim.uid != known.claim_uid
 
     def may_still_come(self, learner: MemberSeen) -> bool:
-        """Return whether a learner answers, or its pod may still be starting."""
+        """Return whether a learner responds, or its pod may still be starting."""
         pod = self.pod_named(learner.name)
         return learner.healthy or (pod is not None and not pod.is_lost and pod.unready_s < limits.STUCK_S)
 
@@ -315,7 +315,7 @@ class Observed:
         return claim is not None and claim.deleting
 
     def would_lose_the_quorum_with(self, pod: str) -> bool:
-        """Return whether the end of a pod deletes a disk that the cluster needs."""
+        """Return whether terminating a pod would delete a disk that the cluster needs."""
         return self.is_claim_going(pod) and self.needs_disk_of(pod)
 
     def needs_disk_of(self, pod: str) -> bool:
@@ -329,7 +329,7 @@ class Observed:
                 return True
             if pod in self.statuses:
                 return not self.is_new(pod)
-            return not self.has_seed  # the permission is given only when all disks are known to be empty
+            return not self.has_seed  # The seed is created only when all disks are known to be empty.
         return len(self.voters) <= 2 and pod in {voter.name for voter in self.voters}
 
     def is_new(self, pod: str) -> bool:

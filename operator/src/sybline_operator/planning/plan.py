@@ -1,8 +1,8 @@
-"""Decides the next step from the observed state. Pure; one step at a time.
+"""Plans the next step from the observed state, one step at a time. Pure.
 
-The rules are in order of urgency: found the cluster, replace pods that cannot start, replace lost disks, finish
-changes of members, shrink, grow, restart. If the state is not certain, the planner waits, because waiting costs
-minutes and a wrong step costs data.
+The rules are in order of urgency: bootstrap, replace pods that cannot start, replace lost disks, finish membership
+changes, scale down, scale up, restart. If the state is uncertain, the planner waits, because waiting costs minutes and
+a wrong step costs data.
 """
 
 from collections.abc import Callable
@@ -90,10 +90,10 @@ def _without_quorum(seen: Observed) -> Plan:
 
 
 def _lacks_quorum_for_long(seen: Observed) -> bool:
-    """Return whether a quorum is missing for longer than an election takes, which ends by itself.
+    """Return whether the quorum has been missing for longer than an election takes.
 
-    A new cluster has no quorum until it is founded. Its members may wait long for a Secret, a disk or an image, so the
-    time counts from the start of the first one.
+    A new cluster has no quorum until it is bootstrapped. Its members may wait long for a Secret, a disk or an image, so
+    the time counts from the start of the first one.
     """
     without_s = seen.recovery.without_quorum_s
     if seen.was_open:
@@ -111,7 +111,7 @@ def _refuse_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
 
 # --- disks ---
 def _expand(goal: Goal, seen: Observed) -> Plan | None:
-    """Let disks grow first: a full disk may be the reason for a lost quorum, or for everything else that waits."""
+    """Expand volumes first, because a full disk may be the cause of a lost quorum or of any other wait."""
     step = disks.next_step(goal.storage_size, seen)
     if step is not None:
         return Plan(step)
@@ -141,7 +141,7 @@ def _mend_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
 
 
 def _take_messages(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Open a cluster that waits for voters of which it has enough now, because `replicas` became smaller."""
+    """Open a new cluster that still awaits voters but has enough now, because `replicas` was lowered."""
     if membership.voters_awaited and may_take_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
@@ -252,7 +252,7 @@ def _refill(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | No
 
 
 def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Remove surplus members, unfit ones first, then the highest ordinal. Then remove the pod and perhaps the disk.
+    """Remove surplus members, unhealthy ones first, then the highest ordinal. Then remove the pod and perhaps the disk.
 
     Remove the pod of each member before the next member leaves: clients stay connected to the pod, and its member
     cannot serve them any more.
@@ -307,7 +307,7 @@ def _remove(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
         return hand_over(member, membership, f"{member.name} will leave")
     rest = [other for other in membership.voters if other.id != member.id]
     unfit = [other.name for other in rest if not other.is_fit]
-    if 2 * len(unfit) >= len(rest):  # the broker would refuse it, too
+    if 2 * len(unfit) >= len(rest):  # the broker would reject it, too
         text = (
             f"{member.name} cannot leave: too few of the {len(rest)} members that stay would be healthy and caught up; "
             f"these are not: {', '.join(unfit)}"
@@ -348,12 +348,12 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
 
 
 def _owner_of(found: IdentitySeen, membership: MembershipSeen) -> MemberSeen | None:
-    """Return the present member whose identity is on a disk; None: there is none."""
+    """Return the present member whose identity is on a disk, or None if there is none."""
     return next((member for member in membership.members if member.id == found.id), None)
 
 
 def _refuse_disk_of(owner: MemberSeen, name: str, seen: Observed) -> Plan:
-    """Refuse a new pod that has the disk of a member. Advise to delete the disk only if that member has its own."""
+    """Reject a new pod that has the disk of a member. Advise to delete the disk only if that member has its own."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
     if seen.own_status(owner.id, owner.name) is not None:
         text = (
@@ -371,7 +371,7 @@ def _await_newcomer(name: str, seen: Observed) -> Plan:
         return waits_for_pod(f"{name} starts", pod)
     if pod is None and not workload.is_followed:
         return Plan(waiting=f"{name} starts")
-    # The controller creates all pods at once, so a missing pod was refused, for example by a quota.
+    # The controller creates all pods at once, so a missing pod was rejected, for example by a quota.
     what = f"StatefulSet {seen.names.stateful_set}" if pod is None else f"Pod {name}"
     text = f"{name} does not start: the events of the {what} say why"
     if pod is not None and pod.running:
@@ -395,7 +395,7 @@ def _shrink_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
     if shrink is None or shrink.refusal not in (Refusal.NOT_SAFE_TO_REMOVE, Refusal.NOBODY_TO_LEAD):
         return shrink
     restart = roll(goal, seen, membership)
-    # A member that will leave hands over leadership, too. Restarting it as well would move leadership back and forth.
+    # A member that will leave transfers leadership, too. Restarting it as well would move leadership back and forth.
     helps = restart is not None and isinstance(restart.step, WriteTemplate | RestartPod)
     return restart if helps else shrink
 

@@ -1,9 +1,9 @@
-"""Recovery from a lost quorum: which members are lost, which disk has the most entries, and how it goes on alone. Pure.
+"""Plans the recovery from quorum loss: finds the most up-to-date survivor and makes it the only voter. Pure.
 
 A recovery begins only when an administrator asks for it. The request names one state of one disk. Then:
 1. The other members are fenced: their pods and claims are deleted, and the recovery waits until they are gone.
-2. The survivor gets its order, and goes on alone at its next start.
-The progress is in a ConfigMap and in the objects themselves, so every step may be repeated.
+2. The survivor gets its order, and continues alone at its next start.
+The progress is in a ConfigMap and in the objects themselves, so every step is idempotent.
 """
 
 from collections.abc import Iterable, Iterator
@@ -29,20 +29,20 @@ COMPLETED = "Completed"
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A member that answers, with its own status."""
+    """A member that responds, with its own status."""
 
     pod: str
     status: MemberStatusSeen
 
     @property
     def position(self) -> tuple[int, int]:
-        """Return the position of the log's end. The log with the larger position has more committed entries."""
+        """Return the term and index of the last entry, by which Raft compares logs."""
         return self.status.last_log_term, self.status.last_index
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A founded cluster without a leader that a quorum confirms."""
+    """A bootstrapped cluster without a leader that a quorum confirms."""
 
     survivors: tuple[Survivor, ...]  # the survivor with the most entries is first
     voters: tuple[ConfiguredSeen, ...]  # in the newest configuration of the first survivor
@@ -52,7 +52,7 @@ class Loss:
 
     @property
     def request(self) -> str:
-        """Return the value of the annotation that begins the recovery; "": none is offered."""
+        """Return the value of the annotation that begins the recovery, or "" if none is offered."""
         if not self.is_offered:
             return ""
         first = self.survivors[0]
@@ -63,9 +63,9 @@ class Loss:
         )
 
 
-# --- how bad it is ---
+# --- assessment ---
 def assess(seen: Observed) -> Loss | None:
-    """Return the loss; None: there is a quorum, or the cluster is not founded yet."""
+    """Return the loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
     if seen.has_leader or not (seen.founded_uid or known_uids(seen)):
         return None
     survivors = _survivors(seen)
@@ -99,7 +99,7 @@ def _others_differ(survivor: Survivor, absent: Iterable[ConfiguredSeen], seen: O
 
 
 def _count(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
-    """Return a text: how many voters answer, how many are needed, and where the others are."""
+    """Describe how many voters respond, how many are needed, and why the others are missing."""
     here = voters - len(absent)
     text = (
         f"no leader that a quorum confirms: {here} of {voters} voters "
@@ -111,14 +111,14 @@ def _count(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> s
 
 
 def _prospect(survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
-    """Return why a quorum exists or may come back soon; "": none is expected."""
+    """Return why a quorum exists or may come back soon, or "" if none is expected."""
     serving = next((each.pod for each in survivors if each.status.ready), "")
     if serving:
         return (
             f"but {serving} serves, so there is a leader, but the operator could not log in: wait, or check the Secret "
             f"{seen.names.admin_secret}"
         )
-    if seen.shut:  # one of these members may have more entries than those that answer
+    if seen.shut:  # one of these members may have more entries than those that respond
         return _tell_shut(seen)
     here = voters - len(absent)
     if here >= majority(voters):
@@ -138,7 +138,7 @@ def _prospect(survivors: tuple[Survivor, ...], voters: int, absent: tuple[Config
 
 
 def _tell_doomed(survivor: str, seen: Observed) -> str:
-    """Return a warning if the restart of the survivor would destroy the last disk; "": it is safe."""
+    """Return a warning if the restart of the survivor would destroy the last disk, or "" if it is safe."""
     if not seen.is_claim_going(survivor):
         return ""
     return (
@@ -155,7 +155,7 @@ def _tell_shut(seen: Observed) -> str:
 
 
 def known_uids(seen: Observed) -> set[int]:
-    """Return the ids of the clusters to which the members that answer belong. Removed members belong to none."""
+    """Return the ids of the clusters to which the members that respond belong. Removed members belong to none."""
     return {status.cluster_uid for status in seen.statuses.values() if _is_member(status)} - {0}
 
 
@@ -164,7 +164,7 @@ def _is_member(status: MemberStatusSeen) -> bool:
 
 
 def _survivors(seen: Observed) -> tuple[Survivor, ...]:
-    """Return the members of this cluster that answer. The one with the most entries is first."""
+    """Return the members of this cluster that respond. The one with the most entries is first."""
     uids = known_uids(seen)
     if seen.founded_uid in uids:
         uids = {seen.founded_uid}
@@ -202,7 +202,7 @@ def _no_survivor(seen: Observed) -> str:
 
 
 def _has_only_blank_disks(seen: Observed) -> bool:
-    """Return whether all pods answer, and no disk has ever been used."""
+    """Return whether all pods respond, and no disk has ever been used."""
     if seen.workload is None or len(seen.pods) < max(seen.workload.replicas, len(seen.claims), 1):
         return False
     return all(seen.is_new(pod.name) for pod in seen.pods)
@@ -232,15 +232,15 @@ def _may_come_back_soon(member: ConfiguredSeen, seen: Observed) -> bool:
     return pod.unready_s < limits.RECOVERY_OFFERED_AFTER_S
 
 
-# --- what is done ---
+# --- steps ---
 def next_step(requested: str, seen: Observed) -> Plan | None:
-    """Return the next step of a recovery; None: there is none, or its pods must start first."""
+    """Return the next step of a recovery, or None if there is none, or its pods must start first."""
     if seen.recovery.is_unreadable:
         return None
     if seen.recovery.record is not None:
         return _go_on(seen.recovery.record, seen)
     if seen.recovery.taken_back:
-        # The same request would match again if a member with more entries did not answer for a moment.
+        # The same request would match again if a member with more entries did not respond for a moment.
         if requested == seen.recovery.taken_back:
             return None
         return Plan(CancelRecovery("its annotation was removed"))
@@ -253,7 +253,7 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
 
 
 def why_refused(requested: str, seen: Observed) -> str:
-    """Return why a request is refused; "": it is not, or there is none."""
+    """Return why a request is rejected, or "" if it is not, or there is none."""
     if seen.recovery.is_unreadable:
         return f"the ConfigMap {seen.names.recovery_config_map} was not written by the operator: delete it"
     if not requested or seen.recovery.record is not None or requested == seen.recovery.completed:
@@ -315,12 +315,12 @@ def _go_on(record: RecoveryRecord, seen: Observed) -> Plan | None:
         return Plan(waiting=doomed, refusal=Refusal.DISK_DELETED)
     if seen.recovery.is_ordered:
         return _lead_alone(record, seen)
-    # Fence only while the survivor answers. Otherwise the last good disk may be among those that are deleted.
+    # Fence only while the survivor responds. Otherwise the last good disk may be among those that are deleted.
     return _fence(record, seen) if record.pod in seen.statuses else None
 
 
 def _why_taken_back(record: RecoveryRecord, seen: Observed) -> str:
-    """Return why the recovery is cancelled; "": it goes on, or the survivor does not answer."""
+    """Return why the recovery must be cancelled, or "" if it continues or the survivor does not respond."""
     status = seen.statuses.get(record.pod)
     if status is None:
         return ""
@@ -390,7 +390,7 @@ def _is_as_recorded(status: MemberStatusSeen, record: RecoveryRecord) -> bool:
 
 # --- the status ---
 def show(seen: Observed) -> Json | None:
-    """Return status.recovery with all its keys, because a merge patch keeps missing keys; None: there is none."""
+    """Return status.recovery, or None. All keys are set, because a merge patch keeps omitted ones."""
     record = seen.recovery.record
     if record is not None:
         phase = "Fenced, the survivor has its order" if seen.recovery.is_ordered else "Fencing"

@@ -31,7 +31,7 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """The pod template that results from the spec."""
+    """The desired pod template, as its hash and summary."""
 
     hash: str
     made_of: MadeOf
@@ -39,7 +39,7 @@ class Wish:
 
 @dataclass(frozen=True, slots=True)
 class PendingRestart:
-    """Pods that do not have the wanted template."""
+    """Pods that do not have the desired template."""
 
     cause: Cause
     changes: tuple[str, ...]
@@ -60,7 +60,7 @@ class PendingRestart:
         )
 
     def row(self) -> Json:
-        """Return the restart as a part of the status."""
+        """Return the value of status.pendingRestart."""
         return {
             "cause": self.cause.value,
             "changes": list(self.changes),
@@ -74,7 +74,7 @@ class PendingRestart:
 def assess_restart(
     wish: Wish, seen: Observed, rules: Restarts, *, approved_with: str, now: datetime
 ) -> PendingRestart | None:
-    """Return which restart is pending and whether it is allowed; None: every pod has the wanted template.
+    """Return which restart is pending and whether it is allowed, or None if every pod has the desired template.
 
     `approved_with` is the value of the user's annotation, "" without one; `now` has a time zone.
     """
@@ -97,9 +97,9 @@ def assess_restart(
         pods=tuple(pod.name for pod in outdated),
         approve_with=wish.hash,
         is_approved=is_approved,
-        # A template that is in force was allowed once, so its roll goes on.
+        # A template that has been written was already allowed, so its rollout continues.
         may_restart=is_approved or is_open or is_taken_back or (by_itself and (is_written or cause is Cause.SPEC)),
-        # A cluster that is not founded yet serves no client, so a corrected default image may replace its pods.
+        # A cluster that is not bootstrapped yet serves no client, so a corrected default image may replace its pods.
         may_mend=is_approved or is_open or is_written or cause is Cause.SPEC or not seen.founded_uid,
         changes_place=_changes_place(before, wish.made_of),
         next_window=None if is_open else next_opening(rules.windows, now),
@@ -109,8 +109,8 @@ def assess_restart(
 def _made_before(wish: Wish, workload: WorkloadSeen, outdated: Sequence[PodSeen]) -> MadeOf | None:
     """Return the parts of the oldest pod that a change of the spec has not reached, or of the template before.
 
-    The template in force alone is not enough, because an upgrade of the operator during a user's change would stop that
-    change. If the pods have the template in force, use its description, because different specs may lead to the same
+    The current template alone is not enough, because an upgrade of the operator during a user's change would stop that
+    change. If the pods have the current template, use its description, because different specs may lead to the same
     pods.
     """
     in_force = read_made_of(workload.made_of)
@@ -176,7 +176,7 @@ def is_in_window(windows: Iterable[Window], now: datetime) -> bool:
 
 
 def next_opening(windows: Iterable[Window], now: datetime) -> datetime | None:
-    """Return when the next window opens, in UTC; None: there are none."""
+    """Return when the next window opens, in UTC, or None if there are none."""
     coming = [each for window in windows for each in _openings(window, now) if each > now]
     return min(coming, default=None)
 

@@ -11,7 +11,7 @@ def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Restart members one at a time, the leader last, each only when all others have caught up.
 
     An outdated pod that is not ready comes first, even if its member leads, because only the restart may repair it, for
-    example if a side container fails.
+    example if a sidecar fails.
     """
     workload = seen.workload
     assert workload is not None
@@ -34,9 +34,9 @@ def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
 
 
 def _cut_off(seen: Observed, template: str) -> Plan | None:
-    """Wait if a restarted member cannot use Redis, because its settings or the password may be wrong.
+    """Pause the rollout if a restarted member cannot use Redis, because its settings or password may be wrong.
 
-    The others still take logins, or at least know the programs that are logged in, and would forget them.
+    The other members still accept logins, or at least have cached sessions, which a restart would drop.
     """
     for pod in seen.lasting_pods:
         status = seen.statuses.get(pod.name)
@@ -119,7 +119,7 @@ def waits_for_pod(what: str, pod: PodSeen | None) -> Plan:
 
 
 def hand_over(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
-    """Transfer leadership to a fit member."""
+    """Transfer leadership to a healthy voter that has caught up."""
     fit = [m for m in membership.voters if m.id != member.id and m.is_fit]
     if not fit:
         text = f"no other member is healthy and caught up, so none can lead instead of {member.name}"

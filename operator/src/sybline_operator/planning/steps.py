@@ -1,6 +1,7 @@
-"""The steps that change a cluster, as data. A reconcile takes at most one; the next one observes the cluster again.
+"""The steps that change a cluster, as data. A reconcile executes at most one.
 
-Every step may be repeated. If the cluster changed meanwhile, the step is refused and changes nothing.
+Every step is idempotent. If the cluster has changed meanwhile, the step is rejected and changes nothing. The class
+names are the reasons of events and conditions and the values of metric labels, so they must not be renamed.
 """
 
 from dataclasses import dataclass
@@ -12,24 +13,24 @@ from sybline_operator.planning.observation import RecoveryRecord, Victim
 
 @dataclass(frozen=True, slots=True)
 class PermitFounding:
-    """Let the first pod found the cluster, once in its life."""
+    """Create the seed ConfigMap, which permits the first pod to bootstrap the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordFounding:
-    """Record that the cluster is founded, and remove the permission."""
+    """Record the bootstrap in the status, and delete the seed."""
 
     cluster_uid: int
 
 
 @dataclass(frozen=True, slots=True)
 class WithdrawFounding:
-    """Remove the permission, because there are disks that may belong to a founded cluster."""
+    """Delete the seed, because existing disks may belong to a cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class RenewBlankDisk:
-    """Delete the first pod and its disk, which has never been used, so that the next pod founds the cluster."""
+    """Delete the first pod and its disk, which has never been used, so that the next pod bootstraps the cluster."""
 
     victim: Victim
 
@@ -44,9 +45,9 @@ class SetReplicas:
 
 @dataclass(frozen=True, slots=True)
 class WriteTemplate:
-    """Write the wanted pod template into the StatefulSet. New pods get it."""
+    """Write the desired pod template into the StatefulSet. New pods get it."""
 
-    why: str = ""  # "": the difference restarts no member
+    why: str = ""  # Empty if the change restarts no member.
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,7 @@ class AddMember:
 
 @dataclass(frozen=True, slots=True)
 class PromoteMember:
-    """Make a learner that has caught up a voter."""
+    """Promote a learner that has caught up to voter."""
 
     id: int
     pod: str
@@ -68,7 +69,7 @@ class PromoteMember:
 
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
-    """Take a member out of the configuration."""
+    """Remove a member from the configuration."""
 
     id: int
     name: str
@@ -87,7 +88,7 @@ class UpdateMember:
 
 @dataclass(frozen=True, slots=True)
 class TakeMessages:
-    """Let a new cluster take messages, because it is to be smaller than it was founded for."""
+    """Let a new cluster accept publishes, because it was scaled down before reaching its original majority."""
 
     expected_version: int
 
@@ -102,10 +103,10 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class RestartPod:
-    """Delete a pod, which comes back with the template in force."""
+    """Delete a pod, which comes back with the current template."""
 
     pod: str
-    uid: str  # only this very pod
+    uid: str  # Precondition of the deletion.
     why: str
 
 
@@ -114,21 +115,21 @@ class DeleteClaim:
     """Delete the disk of a member that was removed."""
 
     claim: str
-    uid: str  # only this very claim
+    uid: str  # Precondition of the deletion.
 
 
 @dataclass(frozen=True, slots=True)
 class ExpandClaim:
-    """Let a disk grow."""
+    """Request a larger size for a claim."""
 
     claim: str
-    uid: str  # only this very claim
+    uid: str  # Precondition of the patch.
     size: str
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceWorkload:
-    """Delete the StatefulSet without its pods. The next reconcile creates it again with the new disk size."""
+    """Delete the StatefulSet without its pods. The next reconcile recreates it with the new disk size."""
 
     uid: str
     size: str
@@ -160,7 +161,7 @@ class CancelRecovery:
     """Cancel a recovery that was not carried out."""
 
     why: str
-    request: str = ""  # remember it, so that it does not begin again by itself; "": forget it
+    request: str = ""  # Stored so that the recovery does not restart by itself; empty deletes the record.
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +198,7 @@ Step: TypeAlias = (
 
 
 class Act(StrEnum):
-    """The steps for certificates, which are taken while the cluster serves. Also the reasons of their events."""
+    """The steps of certificate management. The values are the reasons of their events."""
 
     MAKE_CA = "CACreated"
     ISSUE = "CertificateIssued"

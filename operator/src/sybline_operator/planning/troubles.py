@@ -11,7 +11,7 @@ from sybline_operator.planning.reasons import Refusal
 
 
 class Ailment(StrEnum):
-    """Reasons of the condition Degraded that pass by themselves, as a rule."""
+    """Reasons of the condition Degraded that usually resolve by themselves."""
 
     ALL_FIT = "AllFit"
     PODS_MISSING = "PodsMissing"
@@ -22,7 +22,7 @@ class Ailment(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """One thing that is wrong."""
+    """One problem, as a condition reason and a message."""
 
     reason: Refusal | Ailment
     text: str
@@ -113,14 +113,14 @@ def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
 
 
 def _publishes_refused(seen: Observed) -> Iterator[Trouble]:
-    """Yield why members refuse publishes."""
+    """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
         yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are refused: {_with_name(text, seen)}")
 
 
 def _short(seen: Observed) -> Iterator[Trouble]:
-    """Yield the members that are short of a resource."""
+    """Yield the members that have a resource alarm."""
     for pod, status in seen.statuses.items():
         if status.short_of:
             what = " and ".join(each.replace("_", " ") for each in status.short_of)
@@ -154,7 +154,7 @@ def _fewer_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
 
 
 def _logins_refused(seen: Observed) -> Iterator[Trouble]:
-    """Yield why members take no logins. Members with the same reason share a text."""
+    """Yield why members reject logins, grouping members with the same reason."""
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
         pods = ", ".join(sorted(pod for pod, its in reasons.items() if its == why))
@@ -163,7 +163,7 @@ def _logins_refused(seen: Observed) -> Iterator[Trouble]:
 
 
 def _settings_refused(seen: Observed) -> Iterator[Trouble]:
-    """Yield the members that refuse their file, except those to be restarted: it may name files of the new pods."""
+    """Yield the members that reject their file, except those to be restarted: it may name files of the new pods."""
     workload = seen.workload
     outdated = {pod.name for pod in seen.pods if workload is not None and pod.template != workload.template_hash}
     for pod, status in seen.statuses.items():
@@ -180,7 +180,7 @@ def _with_name(text: str, seen: Observed) -> str:
 
 
 def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
-    """Yield the troubles of pods. Pods with the same problem share a text, because the column STATUS is short."""
+    """Yield the problems of pods, grouping pods with the same one, because the STATUS column is short."""
     found: dict[Trouble, list[str]] = {}
     for ordinal in range(replicas):
         pod = seen.pod(ordinal)
@@ -196,7 +196,7 @@ def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
 def _missing(ordinal: int, seen: Observed) -> Trouble:
     """Return why a pod does not exist.
 
-    After a deletion, Kubernetes creates it again at once, unless a quota or a policy refuses it. Only the events of the
+    After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. Only the events of the
     StatefulSet have the reason, and the operator may not read them.
     """
     if seen.workload is None or seen.workload.replicas <= ordinal:
@@ -212,7 +212,7 @@ def _missing(ordinal: int, seen: Observed) -> Trouble:
 
 
 def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
-    """Return why a pod is not ready and what an administrator can do; None: the reason is not known."""
+    """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
     if not pod.trouble:
@@ -230,7 +230,7 @@ def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
 
 
 def _of_an_unbound_claim(pod: PodSeen, seen: Observed) -> str:
-    """Return why the disk of a pod is missing, which the scheduler does not explain; "": the pod waits for no disk."""
+    """Explain an unbound claim, which the scheduler does not, or return "" if the pod waits for no disk."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     if claim is None or claim.bound or NO_DISK_YET not in pod.trouble:
         return ""
@@ -264,7 +264,7 @@ def _of_its_node(pod: PodSeen, seen: Observed) -> str:
 
 
 def _of_its_disk(pod: PodSeen, seen: Observed, *, by_force: bool = False) -> str:
-    """Return when the claim of a missing pod may be deleted. `by_force`: the kubelet cannot end the pod."""
+    """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
     claim = seen.names.claim_of(pod.name)
@@ -290,7 +290,7 @@ def _never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
 
 
 def _unfit(seen: Observed) -> Iterator[Trouble]:
-    """Yield the voters that are unfit although their pods are ready."""
+    """Yield the voters that are unhealthy or lag although their pods are ready."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     for member in seen.voters:
         text = _weakness(member)

@@ -1,7 +1,7 @@
-"""Watches Kubernetes: a change of a SyblineCluster, or of an object that belongs to one, wakes the reconcile queue.
+"""Watches Kubernetes, and wakes the reconcile queue when a SyblineCluster or one of its objects changes.
 
-The only module that uses kopf. Handlers decide nothing and keep nothing. They are all event handlers, because kopf
-writes into the objects of every other kind of handler.
+This is the only module that uses kopf. Handlers are stateless and decide nothing. They are all event handlers, because
+every other kind makes kopf write into the objects.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity:
     try:
         await kopf.operator(
             memo=memo,
-            standalone=True,  # a Lease decides which replica acts, because kopf's peering is not an election
+            standalone=True,  # A Lease elects the active replica, because kopf's peering is not an election.
             # By default, kopf asks the system for a user name, which the container's user does not have.
             identity=identity,  # type: ignore[arg-type]  # a NewType that kopf does not export
             namespaces=namespaces,
@@ -62,7 +62,7 @@ async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity:
 
 
 async def _end_in_time(is_over: asyncio.Event) -> None:
-    """End the process if kopf does not, because after an error in one watch it may wait endlessly for the others."""
+    """Exit if kopf does not, because after an error in one watch it may wait forever for the others."""
     await is_over.wait()
     await asyncio.sleep(limits.STOP_S)
     log.critical("stuck", reason="the watches have not ended")
@@ -71,10 +71,10 @@ async def _end_in_time(is_over: asyncio.Event) -> None:
 
 
 def _go_on_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Callable[..., AsyncIterator[Any]]:
-    """Return kopf's watch of one kind, changed so that it starts again after each error of the API server.
+    """Wrap kopf's watch so that it restarts after any error from the API server.
 
-    kopf does this only for 410, a version that is too old. Any other error ends the whole operator, for example while
-    etcd has no leader, and no setting changes that.
+    kopf restarts only after 410 Gone. Any other error stops the whole operator, for example while etcd has no leader,
+    and no setting changes that.
     """
 
     async def watch_on(**asked: Any) -> AsyncIterator[Any]:
@@ -93,10 +93,10 @@ watching.watch_objs = _go_on_after_errors(watching.watch_objs)
 
 
 class Pauses:
-    """The endless series of pauses, in seconds, between two attempts of one request.
+    """An endless sequence of retry delays, in seconds.
 
     With a finite series kopf gives up and ends the operator. One of several namespaces may be deleted together with its
-    Role, and may be created again later.
+    Role, and may be recreated later.
     """
 
     def __iter__(self) -> Iterator[float]:
@@ -105,7 +105,7 @@ class Pauses:
 
 @kopf.on.startup()
 async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
-    """Configure kopf. The time-outs restart a watch that has gone silent."""
+    """Configure kopf. The timeouts restart a watch that has gone silent."""
     settings.watching.server_timeout = limits.WATCH_S
     settings.watching.client_timeout = limits.WATCH_S + limits.API_TIMEOUT_S
     settings.watching.connect_timeout = limits.API_TIMEOUT_S

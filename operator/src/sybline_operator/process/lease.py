@@ -1,8 +1,8 @@
-"""Elects one of several operators: the one that holds the Lease acts, the others stand by.
+"""Leader election among operator replicas: the holder of the Lease is active, and the others stand by.
 
-Clocks of two machines are never compared. A replica that stands by measures on its own clock for how long the Lease has
-not changed. The holder counts from the moment it sent its last renewal, and stops acting well before another one
-begins. The client library's own election compares wall clocks, and cannot stop writes that are under way.
+Clocks of two machines are never compared. A standby measures on its own clock how long the Lease has not changed. The
+holder counts from the moment it sent its last renewal, and stops writing well before another replica takes over. The
+client library's own election compares wall clocks, and cannot stop in-flight writes.
 """
 
 import asyncio
@@ -33,17 +33,17 @@ class NotActing(ApiError):
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A replica that applies for a Lease."""
+    """A replica that competes for a Lease."""
 
     namespace: str
     name: str
-    identity: str  # of the pod, so that a process that starts again in the same pod continues at once
+    identity: str  # The pod's name, so that a restarted container resumes the Lease at once.
 
 
 class Lease:
     """One Lease, as one process sees it. `try_once` and `release` block and exclude each other; call them from threads.
 
-    A renewal under way still ends after its task was cancelled, and must not take the Lease again after `release`.
+    A renewal in progress still ends after its task was cancelled, and must not take the Lease again after `release`.
     """
 
     def __init__(self, api: KubernetesApi, candidate: Candidate) -> None:
@@ -66,7 +66,7 @@ class Lease:
             raise NotActing
 
     def try_once(self) -> bool:
-        """Take or renew the Lease and return whether it is held. Without an answer, nothing changes."""
+        """Acquire or renew the Lease and return whether it is held. A failed request changes nothing."""
         with self._turn:
             return not self._is_released and self._try()
 
@@ -85,7 +85,7 @@ class Lease:
         return self.is_held
 
     def release(self) -> None:
-        """Release the Lease for good, so that no replica has to wait. Call it when no reconcile is under way."""
+        """Release the Lease for good, so that no replica has to wait. Call it when no reconcile is in progress."""
         with self._turn:
             self._is_released = True
             self._give_away()
@@ -148,7 +148,7 @@ class Lease:
 
 
 async def acquire(lease: Lease, stop: asyncio.Event) -> bool:
-    """Wait until the Lease is held; False: the process was stopped before."""
+    """Wait until the Lease is held. Return False if `stop` is set first."""
     holder = ""
     while not stop.is_set():
         if await asyncio.to_thread(lease.try_once):
@@ -177,4 +177,4 @@ def _holder(found: Json) -> str:
 
 def _now_s() -> float:
     """Return the seconds of a clock that also counts while this machine is suspended, as other replicas' clocks do."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # macOS has the second one
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # macOS has only CLOCK_MONOTONIC.

@@ -1,7 +1,7 @@
-"""The operator as a process: builds its parts, and starts and stops them in order.
+"""The operator process, which wires up its components and starts and stops them in order.
 
-It serves probes from the start. It then waits for the Lease, if there is one, and for the resource definition, and
-watches until SIGTERM. If it loses the Lease, it ends at once, because a reconcile under way cannot be cancelled.
+It serves probes from the start. It then waits for the Lease, if there is one, and for the CRD, and watches until
+SIGTERM. If it loses the Lease, it exits at once, because a running reconcile cannot be cancelled.
 """
 
 import asyncio
@@ -34,19 +34,19 @@ LEASE_LOST: Final = 3  # exit status
 class Settings:
     """The command line and the environment."""
 
-    namespaces: tuple[str, ...]  # none: all
-    default_image: str  # the broker's
+    namespaces: tuple[str, ...]  # Empty means all namespaces.
+    default_image: str  # The default broker image.
     identity: str
-    own_namespace: str = ""  # "": it runs outside of Kubernetes
-    listen: str = ""  # "host:port" of probes and metrics; "": none
-    lease: Candidate | None = None  # None: there is only one replica
+    own_namespace: str = ""  # Empty if the operator runs outside Kubernetes.
+    listen: str = ""  # "host:port" for probes and metrics; empty disables them.
+    lease: Candidate | None = None  # None disables leader election.
 
 
 async def operate(settings: Settings) -> None:
     """Run until SIGTERM.
 
     Raises:
-        ApiError, OSError: the operator cannot start. If it cannot go on later, this raises kopf's errors.
+        ApiError, OSError: the operator cannot start. If it cannot continue later, this raises kopf's errors.
     """
     process = _Process(settings)
     if not settings.listen:
@@ -81,12 +81,12 @@ class _Process:
             metrics=self.metrics,
             follow=self._silence.follow,
         )
-        self._queue: ReconcileQueue | None = None  # while it acts
+        self._queue: ReconcileQueue | None = None  # Set while this replica is active.
 
     async def run(self) -> None:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):  # until kopf has its own
+        for number in (signal.SIGTERM, signal.SIGINT):  # kopf replaces these handlers when it starts.
             loop.add_signal_handler(number, stop.set)
         if self._lease is None:
             await self._act(stop)
@@ -119,11 +119,11 @@ class _Process:
                 found += self._api.list(f"{GROUP}/{VERSION}", KIND, namespace, {})
             except ApiError as error:  # in an outage each reconcile logs it
                 if not error.status:
-                    break  # the API server does not answer; more time-outs would only delay the end of the process
+                    break  # the API server does not respond; more timeouts would only delay the end of the process
         return [(each["metadata"]["namespace"], each["metadata"]["name"]) for each in found]
 
     async def _definition_is_there(self, stop: asyncio.Event) -> bool:
-        """Wait for the resource definition, which may be created later; False: the process was stopped before."""
+        """Wait for the CRD, which may be installed later. Return False if `stop` is set first."""
         while not stop.is_set():
             for namespace in self._settings.namespaces or ("",):  # one of them may be gone
                 try:
@@ -138,7 +138,7 @@ class _Process:
         return False
 
     def readiness(self) -> dict[str, Any]:
-        """Return whether the process works, and whether it is the replica that acts."""
+        """Return whether the process is ready, and whether it is the active replica."""
         if self._lease is not None and not self._lease.is_held:
             return {"ready": True, "acts": False, "holder": self._lease.holder}
         if self._queue is None:

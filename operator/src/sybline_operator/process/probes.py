@@ -1,8 +1,7 @@
 """Serves /livez, /readyz and /metrics for Kubernetes and Prometheus.
 
-Live: the event loop answers. Nothing else is checked, because a restart repairs nothing else, such as an API server
-that does not answer. Ready: the replica stands by, or a reconcile has succeeded lately. An update of the Deployment
-waits until the new pod is ready.
+Liveness checks only the event loop, because a restart fixes nothing else, such as an unreachable API server. A replica
+is ready if it stands by, or if a reconcile has succeeded recently. A Deployment rollout waits for that.
 """
 
 import contextlib
@@ -20,7 +19,7 @@ Readiness = Callable[[], dict[str, Any]]  # "ready", and the reasons
 
 @contextlib.asynccontextmanager
 async def serve(listen: str, metrics: Metrics, readiness: Readiness) -> AsyncIterator[int]:
-    """Answer on "host:port" during a `with` block. The block gets the port.
+    """Serve on "host:port" during a `with` block, and yield the port.
 
     Raises:
         OSError: the address cannot be used.

@@ -1,9 +1,8 @@
-"""The reconcile queue: decides when each cluster is reconciled.
+"""The work queue that schedules the reconciles of each cluster.
 
-A cluster is reconciled soon after it changed, and again at the time that the last reconcile asked for. After failures
-the pauses grow. No cluster is reconciled twice at the same time. A reconcile waits for the network, so each one runs in
-a thread; the number of threads is limited. Every exception of a reconcile is logged and counted, and the reconcile is
-tried again.
+A cluster is reconciled soon after it changes, and again after the delay that the last reconcile returned. Failures are
+logged, counted and retried with exponential backoff. No cluster is reconciled twice concurrently. Reconciles block on
+the network, so they run in a bounded thread pool.
 """
 
 import asyncio
@@ -33,7 +32,7 @@ class _Entry:
     succeeded_s: float  # when the last reconcile succeeded, or the cluster was added
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     exists: bool = True
-    failures: int = 0  # in a row
+    failures: int = 0  # Consecutive failures.
 
 
 class ReconcileQueue:
@@ -86,20 +85,20 @@ class ReconcileQueue:
             await asyncio.sleep(limits.RECONCILE_IDLE_S)
 
     def supervise(self, work: Coroutine[None, None, None], name: str) -> None:
-        """Run work until `stop`. If it fails, end the process."""
+        """Run a background task until `stop`. If it fails, terminate the process."""
         task = asyncio.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
 
     def remove(self, namespace: str, name: str) -> None:
-        """Stop reconciling a cluster that was deleted; a reconcile under way ends first."""
+        """Stop reconciling a deleted cluster, after any running reconcile has finished."""
         entry = self._entries.get((namespace, name))
         if entry is not None:
             entry.exists = False
             entry.changed.set()
 
     async def stop(self) -> None:
-        """Start no further reconcile, and wait for those under way. They end within their own time-outs."""
+        """Start no further reconcile, and wait for the running ones, which have their own timeouts."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -129,7 +128,7 @@ class ReconcileQueue:
             if again_s is None and not entry.changed.is_set():
                 break
             if entry.failures:
-                # Changes do not shorten the pause, because they may be the operator's own writes.
+                # Changes do not shorten the backoff, because they may be the operator's own writes.
                 await asyncio.sleep(again_s or 0.0)
             else:
                 with contextlib.suppress(TimeoutError):

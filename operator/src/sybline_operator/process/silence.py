@@ -1,7 +1,7 @@
-"""Notices members that stop answering, for example when a node loses power. Kubernetes reports this after 20 to 50 s.
+"""Detects unresponsive members, for example after a power loss, sooner than the 20 to 50 s of Kubernetes.
 
-Every few seconds it opens a connection to each member that serves, and closes it again. When a member stops or begins
-to answer, the cluster is reconciled. The reconcile asks the members themselves; nothing is decided here.
+Every few seconds it opens and closes a TCP connection to each ready member. When a member's reachability changes, the
+cluster is reconciled. The reconcile queries the members itself; nothing is decided here.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ _NONE: Final[frozenset[Address]] = frozenset()
 
 
 class SilenceDetector:
-    """Belongs to an event loop; only `follow` may be called from other threads."""
+    """Probes members over TCP. It belongs to an event loop; only `follow` may be called from other threads."""
 
     def __init__(self) -> None:
         self._members: dict[Key, frozenset[Address]] = {}
@@ -33,7 +33,7 @@ class SilenceDetector:
         self._members.pop(key, None)
 
     async def run(self, wake: Callable[[str, str], None]) -> None:
-        """Check all members again and again. Call `wake` with each cluster whose silent members have changed."""
+        """Probe all members periodically, and call `wake` for each cluster whose unreachable members have changed."""
         while True:
             await asyncio.sleep(limits.SILENCE_CHECK_S)
             await self.check(wake)
@@ -55,7 +55,7 @@ class SilenceDetector:
             try:
                 async with asyncio.timeout(limits.SILENCE_TIMEOUT_S):
                     _, writer = await asyncio.open_connection(*address)
-            except OSError:  # TimeoutError is one
+            except OSError:  # This includes TimeoutError.
                 return False
             writer.close()
             with contextlib.suppress(OSError):

@@ -1,1 +1,1 @@
-"""The resource as the administrator writes it: its schema, its types, and the reasons why one is refused. Pure."""
+"""The SyblineCluster resource: its CRD, its types and its validation. Pure."""

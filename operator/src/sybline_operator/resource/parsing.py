@@ -1,4 +1,4 @@
-"""Reads the spec of a SyblineCluster, and refuses one that cannot be carried out.
+"""Parses and validates the spec of a SyblineCluster.
 
 The API server has checked the schema (`crd.yaml`). Here are the rules that a schema cannot express.
 """
@@ -37,7 +37,7 @@ _HOST_NAME: Final = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 
 
 class SpecError(Exception):
-    """The spec cannot be carried out. Each problem is one line."""
+    """The spec is invalid. Each problem is one line."""
 
     def __init__(self, problems: tuple[str, ...]) -> None:
         super().__init__("; ".join(problems))
@@ -45,10 +45,10 @@ class SpecError(Exception):
 
 
 def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
-    """Return the spec as values.
+    """Parse and validate a spec.
 
     Raises:
-        SpecError: the spec cannot be carried out.
+        SpecError: the spec is invalid.
     """
     try:
         spec = ClusterSpec.model_validate(dict(raw))
@@ -93,7 +93,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
 
 
 def check_references(spec: ClusterSpec, names: Names) -> None:
-    """Refuse a spec that refers to the operator's own objects, such as a side container that mounts a member's disk.
+    """Reject a spec that refers to the operator's own objects, such as a sidecar that mounts a member's disk.
 
     Raises:
         SpecError: the spec refers to them.
@@ -117,10 +117,10 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
 
 
 def watched_part(raw: Mapping[str, Any]) -> ClusterSpec:
-    """Return the part of a refused spec that is needed to observe the cluster without changing it.
+    """Return the part of a rejected spec that is needed to observe the cluster without changing it.
 
     Raises:
-        SpecError: that part is refused, too.
+        SpecError: that part is rejected, too.
     """
     needed = ("replicas", "allowEvenReplicas", "storage", "tls", "paused")
     return parse_spec({key: raw[key] for key in needed if key in raw})
@@ -166,14 +166,14 @@ def _check_resources(spec: ClusterSpec) -> Iterator[str]:
 
 
 def _check_peers(field: str, peers: list[Json] | None) -> Iterator[str]:
-    """Yield invalid address ranges. The API server would refuse the whole policy, and then every pod could connect."""
+    """Yield invalid address ranges. The API server would reject the whole policy, and then every pod could connect."""
     blocks = [peer["ipBlock"] for peer in peers or () if peer.get("ipBlock")]
     ranges = (each for block in blocks for each in (block["cidr"], *block.get("except", ())))
     yield from _check_ranges(f"spec.networkPolicy.{field}", ranges)
 
 
 def _check_service(service: Service) -> Iterator[str]:
-    """Yield fields that do not fit the type of the Service, because the API server would refuse the whole Service."""
+    """Yield fields that do not fit the type of the Service, because the API server would reject the whole Service."""
     if service.external_traffic_policy and service.type == "ClusterIP":
         yield "spec.service.externalTrafficPolicy: only for the types NodePort and LoadBalancer"
     if service.load_balancer_source_ranges and service.type != "LoadBalancer":
@@ -193,7 +193,7 @@ def _check_ranges(where: str, ranges: Iterable[str]) -> Iterator[str]:
 
 
 def _check_sessions(spec: ClusterSpec) -> Iterator[str]:
-    """Yield why it is not clear where logins are kept."""
+    """Yield the errors in the choice of the session store."""
     if spec.sessions.store == "Redis" and spec.sessions.redis is None:
         yield "spec.sessions.redis: is missing, so members would not know the address of Redis"
     own = spec.config.get("sessions")
@@ -219,7 +219,7 @@ def _check_config(spec: ClusterSpec) -> list[str]:
 
 
 def _check_scraping(spec: ClusterSpec) -> Iterator[str]:
-    """Yield why members would refuse Prometheus."""
+    """Yield why members would reject Prometheus."""
     metrics = spec.config.get("metrics")
     asked = isinstance(metrics, dict) and str(metrics.get("require_client_cert", "")).lower()
     if spec.monitoring.pod_monitor and asked == "true" and not spec.monitoring.secret_name:
@@ -238,7 +238,7 @@ def _check_additions(spec: ClusterSpec) -> Iterator[str]:
     yield from pod_rules.own_names("spec.podTemplate.labels", extra.labels)
     yield from pod_rules.annotations("spec.podTemplate.annotations", extra.annotations)
     yield from pod_rules.variables("spec.podTemplate.env", extra.env)
-    # The last two only if pods have them, because a user of an earlier operator may have volumes of the same names.
+    # These two names are reserved only when in use, because older specs may have volumes of the same names.
     own = pod_rules.OWN_VOLUMES | ({REDIS_VOLUME} if any(redis_values(spec.sessions)) else set())
     own |= set() if spec.definitions is None else {DEFINITIONS_VOLUME}
     yield from pod_rules.volumes("spec.podTemplate.volumes", extra.volumes, own)

@@ -5,7 +5,7 @@ from pydantic.alias_generators import to_camel
 
 
 class Part(BaseModel):
-    """A part of the spec. Its fields are in camel case there."""
+    """A section of the spec, whose keys are in camel case."""
 
     model_config = ConfigDict(frozen=True, extra="ignore", alias_generator=to_camel, populate_by_name=True)
 

@@ -1,7 +1,7 @@
 """Checks `spec.podTemplate`: it may not loosen restrictions of pods, nor reach the members' disks and Secrets. Pure.
 
-The resource definition has most of these rules. They are checked here again, because another version of the definition
-may have accepted more, and because Kubernetes may get new kinds of volumes.
+The CRD has most of these rules. They are checked here again, because another version of the definition may have
+accepted more, and because Kubernetes may get new kinds of volumes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -12,32 +12,32 @@ from sybline_operator.json_object import Json
 from sybline_operator.names import PORTS, Names
 
 BROKER: Final = "broker"  # the members' container
-OWN_PREFIX: Final = "sybline.io/"  # of labels and annotations
+OWN_PREFIX: Final = "sybline.io/"  # Reserved prefix of labels and annotations.
 # Kubernetes treats these annotations as a part of the security context.
 APPARMOR_PREFIX: Final = "container.apparmor.security.beta.kubernetes.io/"
 OWN_VOLUMES: Final = frozenset({"data", "config", "peer", "admin", "seed", "recovery", "tls", "tmp"})
-OWN_VARIABLES: Final = ("SYBLINE_", "PYTHON")  # beginnings
+OWN_VARIABLES: Final = ("SYBLINE_", "PYTHON")  # Reserved prefixes.
 READ_VARIABLES: Final = ORIGINAL_NAMES  # the broker reads these as settings
-# The restricted pod security standard allows no others. The right to write a SyblineCluster must not give more.
+# The restricted Pod Security Standard allows no others. Permission to write a SyblineCluster must not grant more.
 VOLUME_KINDS: Final = frozenset(
     {"configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret"}
 )
 _SECRET_REFERENCES: Final = {"secret", "secretRef", "secretKeyRef", "nodePublishSecretRef"}
 _CLAIM_SOURCES: Final = {"dataSource", "dataSourceRef"}  # a new volume is a copy of this object
-# The kubelet carries these out, from the network of the node.
+# The kubelet runs these from the node's network.
 _ASKED_BY_THE_NODE: Final = ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
 CAPABILITIES: Final = frozenset({"NET_BIND_SERVICE"})
 
 
 def own_names(where: str, keys: Mapping[str, str]) -> Iterator[str]:
-    """Yield the faults of the names of labels or annotations."""
+    """Yield an error for each label or annotation with a reserved name."""
     for key in keys:
         if key.startswith(OWN_PREFIX):
             yield f"{where}.{key}: names that begin with {OWN_PREFIX} are the operator's"
 
 
 def annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
-    """Yield the faults of the annotations of pods."""
+    """Yield the errors in pod annotations."""
     yield from own_names(where, keys)
     for key, value in keys.items():
         if key.startswith(APPARMOR_PREFIX) and value == "unconfined":
@@ -45,7 +45,7 @@ def annotations(where: str, keys: Mapping[str, str]) -> Iterator[str]:
 
 
 def variables(where: str, env: Sequence[Json]) -> Iterator[str]:
-    """Yield the faults of variables of the broker's container."""
+    """Yield the errors in the broker container's environment variables."""
     for variable in env:
         name = str(variable["name"])
         if name.startswith(OWN_VARIABLES) or name in READ_VARIABLES:
@@ -53,7 +53,7 @@ def variables(where: str, env: Sequence[Json]) -> Iterator[str]:
 
 
 def volumes(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
-    """Yield the faults of volumes of a pod. `own`: the names of the operator's volumes."""
+    """Yield the errors in additional volumes. `own` names the operator's volumes."""
     for volume in found:
         name = volume["name"]
         if name in own:
@@ -63,7 +63,7 @@ def volumes(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> I
 
 
 def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -> Iterator[str]:
-    """Yield the faults of containers beside the broker. `own`: as in `volumes`."""
+    """Yield the errors in sidecars. `own` names the operator's volumes."""
     for container in found:
         here = f"{where}.{container['name']}"
         if container["name"] == BROKER:
@@ -130,7 +130,7 @@ def _rights(context: Json) -> Iterator[str]:
             yield key
     if context.get("runAsUser") == 0:
         yield "runAsUser"
-    # The API server refuses values that are not objects.
+    # The API server rejects values that are not objects.
     options, profile = context.get("seLinuxOptions"), context.get("appArmorProfile")
     if isinstance(options, dict) and options.keys() - {"level"}:
         yield "seLinuxOptions"

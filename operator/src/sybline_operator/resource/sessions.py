@@ -1,4 +1,4 @@
-"""`spec.sessions`: where logins are kept, the settings of members for it, and the Secrets that they need. Pure."""
+"""Translates `spec.sessions` into broker settings and the Secret values that members mount. Pure."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -12,19 +12,19 @@ REDIS_VOLUME: Final = "redis"
 
 
 class PasswordRef(SecretKeyRef):
-    """A password."""
+    """A reference to a password in a Secret."""
 
     key: str = "password"
 
 
 class CaRef(SecretKeyRef):
-    """The CAs that a certificate comes from."""
+    """A reference to a CA bundle in a Secret."""
 
     key: str = "ca.crt"
 
 
 class Redis(Part):
-    """How to reach Redis."""
+    """The connection to Redis."""
 
     mode: Literal["Single", "Sentinel", "Cluster"] = "Single"
     addresses: list[str]
@@ -38,7 +38,7 @@ class Redis(Part):
 
 
 class Sessions(Part):
-    """Where logins are kept."""
+    """The session store."""
 
     store: Literal["Log", "Redis"] = "Log"
     realm: str = ""
@@ -46,7 +46,7 @@ class Sessions(Part):
 
     @property
     def used_redis(self) -> Redis | None:
-        """Return how to reach Redis; None: logins are in the log."""
+        """Return the connection to Redis, or None if sessions are stored in the log."""
         return self.redis if self.store == "Redis" else None
 
 
@@ -54,10 +54,10 @@ class Sessions(Part):
 class SecretValue:
     """A value that members need from a Secret of the user."""
 
-    field: str  # of the spec that names it
+    field: str  # The spec field that names it.
     secret: str
     key: str
-    setting: str = ""  # of the section redis, which names the file with this value
+    setting: str = ""  # The key in the `redis` section that gets the file's path.
     is_pem: bool = False
 
     @property
@@ -88,7 +88,8 @@ def redis_values(sessions: Sessions) -> Iterator[SecretValue]:
 def with_sessions(config: Mapping[str, Any], sessions: Sessions) -> Json:
     """Return the user's settings of members with those that follow from `spec.sessions`."""
     redis, own = sessions.used_redis, config.get("sessions", {})
-    if redis is None or not isinstance(own, Mapping):  # the check of the settings refuses another section
+    # Validation of the settings rejects a section that is not a mapping.
+    if redis is None or not isinstance(own, Mapping):
         return dict(config)
     chosen = {
         "master_name": redis.master_name,

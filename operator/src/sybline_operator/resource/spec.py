@@ -1,4 +1,4 @@
-"""The spec of a SyblineCluster as frozen values, with the defaults of the resource definition (`crd.yaml`)."""
+"""The spec of a SyblineCluster as frozen values, with the defaults of the CRD (`crd.yaml`)."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -16,7 +16,7 @@ _SECONDS: Final = {"h": 3600, "m": 60, "s": 1}
 
 
 def _duration(text: Any) -> Any:
-    """Convert "2160h", "30m" or "10s" to a time. Pydantic refuses everything else."""
+    """Convert "2160h", "30m" or "10s" to a time. Pydantic rejects everything else."""
     if isinstance(text, str) and text[:-1].isdecimal() and text[-1:] in _SECONDS:
         return timedelta(seconds=int(text[:-1]) * _SECONDS[text[-1]])
     return text
@@ -76,7 +76,7 @@ class Storage(Part):
     """The disk of each member."""
 
     size: str = "10Gi"
-    class_name: str | None = None  # None: the cluster's default
+    class_name: str | None = None  # None means the default StorageClass.
     retention: Retention = Retention()
 
 
@@ -85,9 +85,9 @@ class Service(Part):
 
     type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = "ClusterIP"
     ip_family_policy: Literal["", "SingleStack", "PreferDualStack", "RequireDualStack"] = ""
-    external_traffic_policy: Literal["", "Cluster", "Local"] = ""  # "": the default of Kubernetes, Cluster
-    load_balancer_source_ranges: list[str] = []  # none: all addresses
-    rest: bool | None = None  # None: only with the type ClusterIP
+    external_traffic_policy: Literal["", "Cluster", "Local"] = ""  # Empty means Cluster.
+    load_balancer_source_ranges: list[str] = []  # Empty allows all addresses.
+    rest: bool | None = None  # None means true for ClusterIP only.
     annotations: dict[str, str] = {}
 
 
@@ -95,7 +95,7 @@ class Scheduling(Part):
     """Where pods may run. The fields are those of Kubernetes."""
 
     affinity: Json = {}
-    topology_spread_constraints: list[Json] | None = None  # None: over zones and nodes
+    topology_spread_constraints: list[Json] | None = None  # None spreads over zones and nodes.
     tolerations: list[Json] = []
     node_selector: dict[str, str] = {}
     priority_class_name: str = ""
@@ -145,9 +145,9 @@ class Tls(Part):
 
 
 class Window(Part):
-    """Hours in which members may be restarted."""
+    """A maintenance window in which members may be restarted."""
 
-    days: list[Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]] = []  # none: every day
+    days: list[Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]] = []  # Empty means every day.
     start: str  # "HH:MM"
     hours: int = Field(ge=1, le=24)
     time_zone: Annotated[str, AfterValidator(_check_zone)] = "UTC"
@@ -164,7 +164,7 @@ class Monitoring(Part):
     """The PodMonitor for the Prometheus operator."""
 
     pod_monitor: bool = False
-    secret_name: str = ""  # of the certificate that Prometheus presents; "": it has none
+    secret_name: str = ""  # The Secret with Prometheus's client certificate, if any.
     labels: dict[str, str] = {}
     interval: str = "30s"
 
@@ -172,11 +172,11 @@ class Monitoring(Part):
 class ConsoleIngress(Part):
     """How browsers reach the console from outside."""
 
-    host: str = ""  # "": by `kubectl port-forward` only
+    host: str = ""  # Empty means no Ingress.
     path: str = "/"
-    https: bool = False  # TLS ends in front of the console, although there is no Secret
+    https: bool = False  # TLS terminates in front of the console, although there is no Secret.
     class_name: str = ""
-    tls_secret_name: str = ""  # "": plain HTTP, or a proxy in front speaks HTTPS
+    tls_secret_name: str = ""  # Empty for plain HTTP, or if a proxy terminates TLS.
     annotations: dict[str, str] = {}
 
 
@@ -184,7 +184,7 @@ class Console(Part):
     """The web console."""
 
     enabled: bool = False
-    secret_name: str = ""  # of the certificate that it shows to members; "": it has none
+    secret_name: str = ""  # The Secret with the console's client certificate, if any.
     resources: Json = {}
     ingress: ConsoleIngress = ConsoleIngress()
 
@@ -193,7 +193,7 @@ class NetworkPolicy(Part):
     """The clients and peers that may reach the members."""
 
     enabled: bool = True
-    clients: list[Json] | None = None  # None: all; an empty list: none
+    clients: list[Json] | None = None  # None allows all peers, and an empty list none.
     metrics: list[Json] | None = None
 
 
@@ -202,7 +202,7 @@ class ClusterSpec(Part):
 
     replicas: int = Field(default=3, ge=1)
     allow_even_replicas: bool = False
-    image: str = ""  # "": the operator's own version of the broker
+    image: str = ""  # Empty means the operator's default image.
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
     image_pull_secrets: list[Json] = []
     resources: Json = {}

@@ -1,6 +1,6 @@
 """Checks a source's material by the broker's own rules, before any member gets it.
 
-A running member refuses material that it cannot use, and keeps its old material. But a member that restarts has no old
+A running member rejects material that it cannot use, and keeps its old material. But a member that restarts has no old
 material, so it could not start.
 """
 
@@ -20,14 +20,14 @@ from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, 
 
 # The CAs of one source. After a change of the source, members trust the CAs of both sources for a while.
 SOURCE_AUTHORITIES_MAX: Final = 8
-# Refusals name the keys in the Secret.
+# Error messages name the keys in the Secret.
 _NAMES: Final = TlsFiles(
     certificate=Path(CERTIFICATE_KEY), key=Path(PRIVATE_KEY), ca=Path(CA_KEY), trusted=Path(CA_KEY)
 )
 
 
 def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now_s: float) -> None:
-    """Refuse material that members could not use, or that lacks a name which members or clients dial.
+    """Reject material that members could not use, or that lacks a name which members or clients dial.
 
     Raises:
         BadMaterial: the text names the key in the Secret and the reason.

@@ -26,14 +26,14 @@ CA_KEY: Final = "ca.crt"
 
 @dataclass(frozen=True, slots=True, order=True)
 class Mark:
-    """Identifies a certificate in logs, metrics and status. The end is in it, as two CAs may use one serial number."""
+    """Identifies a certificate in logs, metrics and status. It includes the expiry, as CAs may share a serial."""
 
     serial: str  # hexadecimal, as members show it
     not_after_s: int
 
     @property
     def not_after(self) -> str:
-        """Return the end of the certificate as RFC 3339."""
+        """Return the expiry time as RFC 3339."""
         return datetime.fromtimestamp(self.not_after_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -53,7 +53,7 @@ class Material:
     key: bytes = field(repr=False)  # PEM as we encode it
     leaf: Mark
     authorities: frozenset[Ca]
-    anchors: frozenset[Ca]  # the authorities that the leaf comes from
+    anchors: frozenset[Ca]  # The CAs that the leaf chains to.
 
     @property
     def bundle(self) -> bytes:
@@ -134,7 +134,7 @@ def _ca(certificate: x509.Certificate) -> Ca:
 
 
 def _anchors(leaf: x509.Certificate, chain: list[x509.Certificate], authorities: frozenset[Ca]) -> frozenset[Ca]:
-    """Return the CAs that the leaf comes from, directly or through the intermediates beside it."""
+    """Return the CAs that the leaf chains to, directly or through its intermediates."""
     reached, rest = [leaf], list(chain)
     for below in reached:  # the loop appends to it
         above = [each for each in rest if is_signed_by(below, each)]

@@ -1,11 +1,11 @@
 """Asks each member, at its own address, which certificate it serves and which CAs it trusts.
 
-A handshake with the clients' port shows the certificate there; it must be valid by the given CAs alone. The member's
+A handshake with the client port shows the certificate there; it must be valid by the given CAs alone. The member's
 metrics, over a second verified connection, name the certificate for other members and the trusted CAs. They describe
 the contexts that the member's next handshakes use.
 
 The operator does not ask at the peer port: the NetworkPolicy closes it to the operator. Besides, under TLS 1.3 a member
-refuses a certificate only after the handshake, by closing the connection, which it may also do for other reasons.
+rejects a certificate only after the handshake, by closing the connection, which it may also do for other reasons.
 """
 
 import http.client
@@ -33,7 +33,7 @@ _CHUNK_BYTES: Final = 64 * 1024
 
 
 class _Unclear(Exception):
-    """A member's answer does not show its certificate and its CAs. The text says why."""
+    """A member's response does not show its certificate and its CAs. The text says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class Probe:
     host: str
 
     def look(self, addresses: Mapping[str, str]) -> dict[str, MemberTls]:
-        """Return what each member serves and trusts; `addresses`: member -> IP of its pod, "" without one."""
+        """Return what each member serves and trusts. `addresses` maps members to pod IPs, or to "" without one."""
         if not addresses:
             return {}
         workers = min(len(addresses), limits.ASKED_AT_ONCE_MAX)
@@ -70,7 +70,7 @@ class Probe:
         plain = socket.create_connection((address, port), timeout=limits.CONNECT_TIMEOUT_S)
         try:
             return self.context.wrap_socket(plain, server_hostname=self.host)
-        except BaseException:  # also the end of the process: raised again
+        except BaseException:  # Close the socket on any exception, including an exit.
             plain.close()
             raise
 
@@ -98,7 +98,7 @@ class Probe:
 
 
 def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext:
-    """Return a context that trusts only these CAs, and shows `pair` if the member asks for a certificate."""
+    """Return a context that trusts only these CAs, and presents `pair` as its client certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as members do
@@ -109,7 +109,7 @@ def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext
 
 
 def _understand(page: str, shown: Mark) -> MemberTls:
-    """Return what a page of metrics says, and the certificate that the clients' port showed."""
+    """Combine a metrics page with the certificate that the client port presented."""
     marks: dict[tuple[str, str], set[Mark]] = {}
     # Parse only these lines: the page may be long. Names that clients chose may contain other line breaks than "\n".
     ours = "\n".join(line for line in page.split("\n") if line.startswith((_SHOWN, _TRUSTED)))

@@ -1,4 +1,4 @@
-"""Replaces the members' material while they serve, one step at a time. Pure.
+"""Plans the online rotation of certificates and CAs, one step at a time. Pure.
 
 During a replacement, any two members can verify each other. Clients that use the published CAs can verify every member.
 Four rules ensure this:
@@ -10,8 +10,8 @@ Four rules ensure this:
 
 So each step may be repeated or interrupted, and the source may change its material at any time.
 
-The plan does not wait for a member whose pod does not run, because it starts with the material in force. It waits for
-all other members. Only when the certificate in force is about to end, a quorum is enough, because without a new
+The plan does not wait for a member whose pod does not run, because it starts with the current material. It waits for
+all other members. Only when the current certificate is about to expire, a quorum is enough, because without a new
 certificate no new connection would succeed.
 """
 
@@ -23,7 +23,7 @@ from sybline_operator import limits
 from sybline_operator.planning.steps import Act
 from sybline_operator.tls.material import Mark, Material
 
-TRUSTED_AUTHORITIES_MAX: Final = 16  # at once, because members report no more in their metrics
+TRUSTED_AUTHORITIES_MAX: Final = 16  # Members report no more than this in their metrics.
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,21 +38,21 @@ class Composed:
 class MemberTls:
     """The certificates that a member serves, and the CAs that it trusts, as the operator saw them."""
 
-    shown: frozenset[Mark] = frozenset()  # to clients and to other members
-    trusted: frozenset[Mark] = frozenset()  # for both
-    trouble: str = ""  # why the operator could not see them; "": it could
-    is_gone: bool = False  # its pod does not run, and will start with the material in force
+    shown: frozenset[Mark] = frozenset()  # The certificates presented to clients and peers.
+    trusted: frozenset[Mark] = frozenset()  # The CAs trusted for both.
+    trouble: str = ""  # Why the probe failed, if it did.
+    is_gone: bool = False  # its pod does not run, and will start with the current material
     votes: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Replacement:
-    """The next step, or the reason to wait. Neither: every running member serves the source's material."""
+    """The next step, or the reason to wait. Both are empty once all running members serve the source's material."""
 
     act: Act | None = None
     composed: Composed | None = None  # the material to write with `act`
     waiting: str = ""
-    behind: Mapping[str, str] = field(default_factory=dict)  # member -> why it is behind; with `act`: members left out
+    behind: Mapping[str, str] = field(default_factory=dict)  # Why each member is behind; with `act`, those skipped.
 
     @property
     def is_done(self) -> bool:
@@ -76,7 +76,7 @@ def plan_replacement(
         if missing:
             return _extend(source, composed, now_s)
         return _finish(source, composed, members, now_s - clients_follow_s)
-    # The certificate has ended and no client accepts it, so replacing it at once breaks nothing.
+    # The certificate has expired and no client accepts it, so replacing it at once breaks nothing.
     if not _serves(current, now_s):
         both = source.trusting(source.authorities | current.authorities)
         return Replacement(Act.REPLACE, Composed(both, now_s))
@@ -101,7 +101,7 @@ def _ends_s(material: Material) -> float:
 
 def _extend(source: Material, composed: Composed, now_s: float) -> Replacement:
     current = composed.material
-    # Expired CAs are useless. Other CAs may stay for long, while a member does not answer.
+    # Expired CAs are useless. Other CAs may stay for long, while a member does not respond.
     kept = {ca for ca in current.authorities if now_s < ca.mark.not_after_s}
     trusted = source.authorities | kept
     if len(trusted) > TRUSTED_AUTHORITIES_MAX:
@@ -128,7 +128,7 @@ def _change_over(
 
 
 def _is_ending(composed: Composed, now_s: float) -> bool:
-    """Return whether the certificate in force ends soon. For a short-lived one this means: half of its time is over."""
+    """Return whether the current certificate expires soon. For a short-lived one, that is after half its time."""
     ends_s = _ends_s(composed.material)
     return ends_s - now_s <= min(limits.TLS_ENDING_S, (ends_s - composed.trusted_since_s) / 2)
 

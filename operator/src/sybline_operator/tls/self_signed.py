@@ -1,7 +1,7 @@
 """The operator's own CA: when the CA and its certificates are replaced, and how. Pure, except that keys are random.
 
 A CA is replaced if the next certificate would outlive it, or if the user asks. It is not replaced while another
-replacement is under way, because each one needs every member.
+replacement is in progress, because each one needs every member.
 """
 
 import base64
@@ -32,7 +32,7 @@ from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """The spec's wishes for certificates."""
+    """The certificate parameters from the spec."""
 
     subject: str
     hosts: Sequence[str]
@@ -85,7 +85,7 @@ def make_material(authority: Authority, terms: Terms, now: datetime) -> Material
 
 @dataclass(frozen=True, slots=True)
 class Due:
-    """The parts that have to be made again."""
+    """The parts that are due for renewal."""
 
     authority: bool
     leaf: bool
@@ -94,9 +94,9 @@ class Due:
 def what_is_due(
     authority: Authority, issued: Material | None, terms: Terms, now: datetime, *, may_rotate: bool, is_asked: bool
 ) -> Due:
-    """Return the parts that have to be made again. A new CA always needs a new certificate.
+    """Return the parts that are due for renewal. A new CA always needs a new certificate.
 
-    `may_rotate`: no replacement is under way. `is_asked`: the user asks for a new CA.
+    `may_rotate` means that no rotation is in progress, and `is_asked` that the user has requested a new CA.
     """
     ca_ends = authority.certificate.not_valid_after_utc
     leaf = None if issued is None else _leaf(issued)

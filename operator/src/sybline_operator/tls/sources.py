@@ -27,7 +27,7 @@ from sybline_operator.tls.self_signed import Due, Terms
 
 
 class SourceRefused(Exception):
-    """The source has no material that members could use. They keep the material in force."""
+    """The source has no material that members could use. They keep the current material."""
 
     def __init__(self, reason: Refusal, text: str) -> None:
         super().__init__(text)
@@ -40,11 +40,11 @@ ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # … and this one, wi
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """The answer of a source."""
+    """The material that a source provides."""
 
     material: Material
     request: str = ""  # the value of spec.tls.rotateCA that led to this CA
-    kept: str = ""  # why a CA is not replaced although it should be; "": it need not be replaced
+    kept: str = ""  # Why a CA that is due is not rotated, if that is the case.
 
 
 class Source:
@@ -61,7 +61,7 @@ class Source:
 
         Raises:
             SourceRefused: the source has no material that members could use.
-            ApiError: the API server refuses.
+            ApiError: the API server rejects the request.
         """
         tls = self._wanted.spec.tls
         match tls.mode:
@@ -182,7 +182,7 @@ class Source:
         return made
 
     def _check_ours(self, found: Json, name: str) -> None:
-        """Refuse to overwrite a Secret that the operator did not create, because its key would be lost."""
+        """Reject to overwrite a Secret that the operator did not create, because its key would be lost."""
         if not is_ours(found, self._wanted.names):
             raise SourceRefused(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
 
@@ -212,7 +212,7 @@ def put(api: KubernetesApi, body: Json, found: Json | None) -> None:
 
 
 def _issued(found: Json | None) -> Material | None:
-    """Return the issued material; None: it is missing or cannot be used, so a new one is issued."""
+    """Return the issued material, or None if it is missing or cannot be used, so a new one is issued."""
     try:
         return None if found is None else read_material(found.get("data", {}))
     except BadMaterial:

@@ -1,8 +1,7 @@
-"""One pass over a cluster's certificates: read the source, the Secret in force and the members, then take one step.
+"""Reconciles a cluster's certificates: reads the source, the mounted Secret and the members, then takes one step.
 
-A pass takes at most one step of a replacement. It never holds up the steps of the cluster itself: a failure here is
-shown as a condition of the resource, and the reconciliation goes on. The progress is read from the Secrets and the
-members each time, and stored nowhere else.
+A pass takes at most one rotation step. It never blocks the cluster's own steps: a failure here becomes a condition, and
+the reconcile continues. Progress is derived from the Secrets and the members each time, and stored nowhere else.
 """
 
 import ssl
@@ -40,7 +39,7 @@ class Report:
     """The result of a pass."""
 
     fact: Fact
-    status: Json | None  # None: TLS is off
+    status: Json | None  # None if TLS is disabled.
     secrets: Mapping[str, str] = field(default_factory=dict)
     serials: Mapping[str, str] = field(default_factory=dict)  # by member
     is_quiet: bool = True  # the next pass may wait until something changes
@@ -61,8 +60,9 @@ class _NotGiven:
 
 
 class Upkeep:
-    """One pass over a cluster's certificates. Call `prepare` before the first request to a member, and `finish` after
-    the members were observed.
+    """One reconcile of a cluster's certificates.
+
+    Call `prepare` before the first request to a member, and `finish` after the members were observed.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class Upkeep:
         self._given: Given | _NotGiven = _NotGiven(Refusal.CERTIFICATE_MISSING, "not looked at yet")
 
     def prepare(self) -> None:
-        """Read the material in force, and the material that the source gives."""
+        """Read the current material, and the material that the source gives."""
         if not self._wanted.spec.tls.enabled:
             return
         names = self._wanted.names
@@ -110,9 +110,9 @@ class Upkeep:
             self._given = _NotGiven(Refusal.CERTIFICATE_REFUSED, str(error))
 
     def new_admin(self, targets: Sequence[str], credentials: Credentials) -> GrpcAdmin | None:
-        """Return a client for the members that uses the material in force.
+        """Return an admin client that uses the current TLS material.
 
-        None: TLS is on, but no material is in force yet. Credentials must not be sent in plain text.
+        Return None if TLS is enabled but there is no material yet, because credentials must not be sent in plaintext.
         """
         if not self._wanted.spec.tls.enabled:
             return GrpcAdmin(targets, credentials)
@@ -156,7 +156,7 @@ class Upkeep:
 
     # --- the replacement ---
     def _advance(self, members: Mapping[str, MemberTls]) -> tuple[Replacement | None, str]:
-        """Return the plan, and why its step failed; "": it did not fail, or there was no step."""
+        """Return the plan, and the error of its step, which is "" unless a step failed."""
         if not (isinstance(self._given, Given) and self._may_write):
             return None, ""
         source = self._given.material
@@ -181,7 +181,7 @@ class Upkeep:
         """Publish the CAs for clients, then write the Secret. Clients must trust a certificate before members use it.
 
         Raises:
-            ApiError: the API server refuses, or the Secret changed since it was read.
+            ApiError: the API server rejects the request, or the Secret changed since it was read.
         """
         self._publish(composed)
         since = datetime.fromtimestamp(composed.trusted_since_s, UTC)
@@ -215,7 +215,7 @@ class Upkeep:
             self._write(Act.REPLACE, composed, {})
 
     def _adopt(self) -> None:
-        """Own the Secrets that an earlier resource of this name left on purpose. Otherwise they outlive this one."""
+        """Adopt the Secrets that an earlier resource of this name orphaned, so that they are deleted with this one."""
         names = self._wanted.names
         if self._found is None or self._found["metadata"].get("ownerReferences"):
             return
@@ -237,7 +237,7 @@ class Upkeep:
                 names.certificate,
             )
 
-    # --- telling ---
+    # --- reporting ---
     def _report(
         self, plan: Replacement | None, members: Mapping[str, MemberTls], trouble: str, *, is_quiet: bool
     ) -> Report:
@@ -302,13 +302,13 @@ def authorities_to_hold_by(given: Material, in_force: Material) -> frozenset[Ca]
 
 
 def _waits_for_lost(plan: Replacement, seen: Observed) -> bool:
-    """Return whether the plan waits only for pods on silent nodes. Their next event starts a pass."""
+    """Return whether the plan waits only for pods on unreachable nodes. Their next event starts a pass."""
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
 
 
 def _placed(found: MemberTls, name: str, seen: Observed) -> MemberTls:
-    """Return `found` with the facts about the member's pod and vote."""
+    """Return `found` with the state of the member's pod and vote added."""
     membership = seen.membership
     votes = membership is None or any(each.voter for each in membership.named(name))
     return replace(found, votes=votes, is_gone=bool(found.trouble) and _is_gone(name, seen))
@@ -317,17 +317,17 @@ def _placed(found: MemberTls, name: str, seen: Observed) -> MemberTls:
 def _is_gone(name: str, seen: Observed) -> bool:
     """Return whether no process runs in the member's pod, or only one that its kubelet will end.
 
-    A pod on a silent node may go on running, cut off from the other members. It comes back unchanged, unless it is
-    being deleted.
+    A pod on an unreachable node may continue running, cut off from the other members. It comes back unchanged, unless
+    it is being deleted.
     """
     pod, membership = seen.pod_named(name), seen.membership
     if membership is not None and any(each.connected for each in membership.named(name)):
-        return False  # even if the last news of its pod says otherwise
+        return False  # The connection outranks a stale pod status.
     return pod is None or not pod.running or (pod.terminating and membership is not None)
 
 
 def _read_composed(found: Json | None) -> Composed | None:
-    """Return the material that pods mount; None: it is missing or cannot be used, so it is composed again."""
+    """Return the material that pods mount, or None if it is missing or cannot be used, so it is composed again."""
     if found is None:
         return None
     since = found["metadata"].get("annotations", {}).get(certificates.SINCE_ANNOTATION, "")
