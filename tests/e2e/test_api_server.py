@@ -424,7 +424,7 @@ def test_an_event_that_happens_again_is_counted_as_kubectl_shows_it(api: Kuberne
     body = api.get(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
     assert body is not None
     for _ in range(3):
-        EventRecorder(api, Metrics(), body, lambda: NOW).did("RestartPod", "Restarting orders-1")
+        EventRecorder(api, Metrics(), body, lambda: NOW).record_step("RestartPod", "Restarting orders-1")
     found = run(["kubectl", "-n", names.namespace, "get", "events", "-o", "json"])
     [event] = [item for item in json.loads(found)["items"] if item["reason"] == "RestartPod"]
     assert (event["count"], event["type"]) == (3, "Normal")

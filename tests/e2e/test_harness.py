@@ -248,23 +248,23 @@ def test_what_is_forbidden_in_a_namespace_that_is_being_deleted_is_left_out(tmp_
 
 def test_without_an_audit_log_the_operators_own_count_tells_whether_it_rests() -> None:
     metrics = Metrics()
-    metrics.answered("list", 200)
+    metrics.count_request("list", 200)
     before = count_writes(metrics.render().decode())
-    metrics.answered("get", 404)
-    metrics.answered("dry-run", 200)
+    metrics.count_request("get", 404)
+    metrics.count_request("dry-run", 200)
     check_rest(None, before, count_writes(metrics.render().decode()))
-    metrics.answered("apply", 200)
-    metrics.answered("patch", 409)
+    metrics.count_request("apply", 200)
+    metrics.count_request("patch", 409)
     with pytest.raises(AssertionError, match="wrote 2 times"):
         check_rest(None, before, count_writes(metrics.render().decode()))
 
 
 def test_without_an_audit_log_the_operators_own_count_tells_that_it_lacks_a_right() -> None:
     metrics = Metrics()
-    metrics.answered("get", 404)
-    metrics.answered("create", 409)
+    metrics.count_request("get", 404)
+    metrics.count_request("create", 409)
     assert forbidden(metrics.render().decode()) == []
-    metrics.answered("create", 403)
+    metrics.count_request("create", 403)
     [line] = forbidden(metrics.render().decode())
     assert 'verb="create"' in line
 

@@ -5,14 +5,14 @@ Needs KUBECONFIG. No member runs. The planner's tests and the end-to-end scenari
 
 import pytest
 
-from sybline_operator.cluster.carry_out import carry_out
+from sybline_operator.cluster.execute import execute_step
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import CLUSTER_LABEL, GROUP, KIND, VERSION, Names
 from sybline_operator.planning import recovery
-from sybline_operator.planning.observation import Observed, RecoveryRecord, RecoverySeen, Victim
+from sybline_operator.planning.observation import FenceTarget, Observed, RecoveryRecord, RecoverySeen
 from sybline_operator.planning.steps import (
     BeginRecovery,
     CancelRecovery,
@@ -22,7 +22,7 @@ from sybline_operator.planning.steps import (
     Step,
 )
 from sybline_operator.resource.spec import ClusterSpec
-from sybline_operator.status import is_news
+from sybline_operator.status import has_changed
 from tests.e2e.api_server import cluster
 from tests.e2e.kube import Json, wait_for
 
@@ -41,7 +41,7 @@ class Place:
         self.pod_uid, self.claim_uid = self._make_pod(), self._make_claim()
 
     def do(self, step: Step) -> str:
-        return carry_out(step, self.api, None, self.wanted, Observed(self.names, None))
+        return execute_step(step, self.api, None, self.wanted, Observed(self.names, None))
 
     def seen(self) -> RecoverySeen:
         return read_recovery(self.api, self.names, {}, NOW)
@@ -83,17 +83,17 @@ def place(api: KubernetesApi, names: Names) -> Place:
     return Place(api, names)
 
 
-def record_of(place: Place, victim: Victim) -> RecoveryRecord:
+def record_of(place: Place, victim: FenceTarget) -> RecoveryRecord:
     return RecoveryRecord("r", place.names.pod(0), "pod uid", 1 << 60, 5, (1 << 63) - 1, 4, 100, (victim,))
 
 
 def test_every_step_may_be_repeated_and_the_record_is_read_as_it_was_written(place: Place) -> None:
-    victim = Victim(place.pod, place.pod_uid, place.claim, place.claim_uid)
+    victim = FenceTarget(place.pod, place.pod_uid, place.claim, place.claim_uid)
     record = record_of(place, victim)
     for _ in range(2):
         place.do(BeginRecovery(record))
         assert place.seen() == RecoverySeen(record)
-    place.do(BeginRecovery(record_of(place, Victim("another", "", "", ""))))
+    place.do(BeginRecovery(record_of(place, FenceTarget("another", "", "", ""))))
     assert place.seen() == RecoverySeen(record), "what was begun stays"
     for _ in range(2):
         place.do(FenceMember(victim))
@@ -108,22 +108,22 @@ def test_every_step_may_be_repeated_and_the_record_is_read_as_it_was_written(pla
 
 
 def test_of_what_was_taken_back_the_request_is_remembered_until_it_is_gone(place: Place) -> None:
-    place.do(BeginRecovery(record_of(place, Victim("", "", "", ""))))
+    place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     for _ in range(2):
         place.do(CancelRecovery("a quorum answers", "r"))
-        assert place.seen() == RecoverySeen(taken_back="r")
+        assert place.seen() == RecoverySeen(cancelled_request="r")
     place.do(CancelRecovery("its request is gone"))
     assert place.seen() == RecoverySeen()
 
 
 def test_a_pod_and_a_disk_that_came_later_under_the_same_names_are_not_fenced(place: Place) -> None:
-    place.do(FenceMember(Victim(place.pod, "another", place.claim, "another")))
+    place.do(FenceMember(FenceTarget(place.pod, "another", place.claim, "another")))
     assert place.is_there("Pod", place.pod)
     assert place.is_there("PersistentVolumeClaim", place.claim)
 
 
 def test_an_order_is_never_written_where_nothing_was_begun(place: Place) -> None:
-    record = record_of(place, Victim("", "", "", ""))
+    record = record_of(place, FenceTarget("", "", "", ""))
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))
     place.do(CancelRecovery("nothing was begun"))
@@ -131,7 +131,7 @@ def test_an_order_is_never_written_where_nothing_was_begun(place: Place) -> None
 
 
 def test_the_order_alone_is_what_pods_are_shown(place: Place) -> None:
-    place.do(BeginRecovery(record_of(place, Victim("", "", "", ""))))
+    place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     found = place.api.get("v1", "ConfigMap", place.names.namespace, place.names.recovery_config_map)
     assert found is not None
     assert ORDER_KEY not in found["data"]
@@ -145,6 +145,6 @@ def test_what_status_says_of_a_recovery_is_kept_by_the_schema_to_the_letter(plac
     place.api.patch_status(*key, {"recovery": told})
     wait_for(
         "the status is stored",
-        lambda: not is_news({"recovery": told}, place.resource().get("status", {})),
+        lambda: not has_changed({"recovery": told}, place.resource().get("status", {})),
         deadline_s=60.0,
     )

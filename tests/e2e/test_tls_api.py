@@ -259,7 +259,7 @@ def test_cert_manager_is_given_an_order_and_what_it_issues_is_served(world: Worl
     world.apply(mode="CertManager", issuerRef={"name": ISSUER}, extraNames=["mq.test", "10.0.0.7"])
     condition = world.ready(world.look())
     assert condition["reason"] == "CertificateMissing"
-    assert "its issuer has not answered yet" in condition["message"]
+    assert "its issuer has not responded yet" in condition["message"]
     authority = Authority()
     first = sign(world.kube, world.names.cluster, authority)
     assert world.settle()["tls"]["serial"] == first.serial

@@ -17,7 +17,7 @@ def run(world: World, goal: Goal) -> list[Step]:
         plan = make_plan(goal, world.observe())
         if plan.step is not None:
             steps.append(plan.step)
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
         elif plan.is_done:
             return steps
     raise AssertionError(f"still at it: {make_plan(goal, world.observe())}, {world}")
@@ -30,7 +30,7 @@ def strive(world: World, goal: Goal, *, rounds: int = 20) -> Plan:
         world.pass_time()
         plan = make_plan(goal, world.observe())
         if plan.step is not None:
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
     return plan
 
 

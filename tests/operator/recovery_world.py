@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from sybline_operator import limits
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import Observed, RecoveryRecord, RecoverySeen, Victim
+from sybline_operator.planning.observation import FenceTarget, Observed, RecoveryRecord, RecoverySeen
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.steps import (
     BeginRecovery,
@@ -37,7 +37,7 @@ class LostWorld(World):
     is_ordered: bool = False
     is_mounted_late: bool = False  # the next start does not see the order
     completed: str = ""
-    taken_back: str = ""
+    cancelled_request: str = ""
     old: set[int] = field(default_factory=set)  # ids of members of clusters that are over
 
     @classmethod
@@ -80,7 +80,7 @@ class LostWorld(World):
                     self._end(ordinal)
         super().pass_time()
         seen = self.has_quorum and bool(self.leader)
-        self.without_quorum_s = 0.0 if seen or not self.founded_uid else self.without_quorum_s + ROUND_S
+        self.without_quorum_s = 0.0 if seen or not self.bootstrapped_uid else self.without_quorum_s + ROUND_S
         for ordinal in self.pods:
             is_ready = self.runs(ordinal) and seen
             self.unready[ordinal] = 0.0 if is_ready else self.unready.get(ordinal, 0.0) + ROUND_S
@@ -131,7 +131,7 @@ class LostWorld(World):
             seen,
             pods=pods,
             recovery=RecoverySeen(
-                self.record, self.is_ordered, False, self.without_quorum_s, self.completed, self.taken_back
+                self.record, self.is_ordered, False, self.without_quorum_s, self.completed, self.cancelled_request
             ),
         )
 
@@ -140,7 +140,7 @@ class LostWorld(World):
         if isinstance(step, FenceMember):
             self._fence(replace(step.victim, pod_uid=""))
         elif isinstance(step, FinishRecovery):
-            self.founded_uid, self.completed = step.cluster_uid, step.request
+            self.bootstrapped_uid, self.completed = step.cluster_uid, step.request
 
     def _do(self, step: Step) -> None:
         match step:
@@ -152,14 +152,14 @@ class LostWorld(World):
                 self.is_ordered = self.record is not None
             case CancelRecovery():
                 self.record, self.is_ordered = None, False
-                self.taken_back = step.request
+                self.cancelled_request = step.request
             case FinishRecovery():
-                self.founded_uid, self.completed = step.cluster_uid, step.request
+                self.bootstrapped_uid, self.completed = step.cluster_uid, step.request
                 self.record, self.is_ordered = None, False
             case _:
                 super()._do(step)
 
-    def _fence(self, victim: Victim) -> None:
+    def _fence(self, victim: FenceTarget) -> None:
         ordinal = NAMES.ordinal(victim.pod)
         assert ordinal is not None
         claim, pod = self.claims.get(ordinal), self.pods.get(ordinal)

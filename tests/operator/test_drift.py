@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from sybline_operator.cluster.carry_out import mend_workload
+from sybline_operator.cluster.execute import repair_workload
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.observe import _workload
 from sybline_operator.json_object import Json
@@ -47,7 +47,7 @@ def store(stub: ApiStub, generation: int) -> Json:
 def mend(stub: ApiStub, found: Json) -> None:
     seen = Observed(NAMES, _workload(found, OWNER.uid))
     template = workload.pod_template(wanted())
-    mend_workload(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
+    repair_workload(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
 
 
 def test_additions_to_the_pod_template_are_removed_and_annotations_of_the_object_stay(stub: ApiStub) -> None:

@@ -12,7 +12,7 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.metrics import Metrics
 from sybline_operator.planning.reasons import REFUSALS, STEPS, Refusal, refused
-from sybline_operator.status import Fact, merge_conditions
+from sybline_operator.status import Condition, merge_conditions
 from tests.operator.api_stub import ApiStub
 
 EVENTS = "/api/v1/namespaces/here/events/"
@@ -42,8 +42,8 @@ class Resource:
         api = KubernetesApi(self.stub.new_client())
         return EventRecorder(api, self.metrics, body, lambda: "2026-01-01T00:00:00Z")
 
-    def reconcile_once(self, *facts: Fact) -> None:
-        self.teller().refused(facts)
+    def reconcile_once(self, *facts: Condition) -> None:
+        self.teller().record_refusals(facts)
         self.conditions = merge_conditions(list(facts), self.conditions, generation=1, now="now")
 
     def events(self) -> list[tuple[str, str, int]]:
@@ -56,8 +56,8 @@ def resource(stub: ApiStub) -> Resource:
     return Resource(stub)
 
 
-def waits(reason: str, text: str) -> Fact:
-    return Fact("Progressing", True, reason, text)
+def waits(reason: str, text: str) -> Condition:
+    return Condition("Progressing", True, reason, text)
 
 
 def test_a_refusal_is_reported_when_it_begins_and_not_while_it_lasts(resource: Resource) -> None:
@@ -79,13 +79,13 @@ def test_another_refusal_is_reported_beside_the_first(resource: Resource) -> Non
 
 
 def test_plain_waiting_causes_no_event(resource: Resource) -> None:
-    resource.reconcile_once(waits("Waiting", "orders-1 catches up"), Fact("Available", True, "Serving"))
+    resource.reconcile_once(waits("Waiting", "orders-1 catches up"), Condition("Available", True, "Serving"))
     assert resource.events() == []
 
 
 def test_a_step_is_reported_and_counted_each_time_it_is_taken(resource: Resource) -> None:
     for _ in range(3):
-        resource.teller().did("RestartPod", "Restarting orders-1")
+        resource.teller().record_step("RestartPod", "Restarting orders-1")
     assert resource.events() == [("RestartPod", "Restarting orders-1", 3)]
     steps = resource.metrics.registry.get_sample_value("sybline_operator_steps_total", {"step": "RestartPod"})
     assert steps == 3
@@ -93,12 +93,12 @@ def test_a_step_is_reported_and_counted_each_time_it_is_taken(resource: Resource
 
 def test_a_step_without_a_reason_of_the_list_cannot_be_told(resource: Resource) -> None:
     with pytest.raises(AssertionError):
-        resource.teller().did("Improvise", "")
+        resource.teller().record_step("Improvise", "")
 
 
 def test_that_events_cannot_be_left_changes_nothing(stub: ApiStub, resource: Resource) -> None:
     stub.instead = lambda *_: (403, {"message": "you may not"})
-    resource.teller().did("RestartPod", "Restarting orders-1")
+    resource.teller().record_step("RestartPod", "Restarting orders-1")
     assert resource.events() == []
 
 
@@ -113,7 +113,7 @@ def test_a_line_of_the_log_names_the_cluster_and_withholds_what_is_called_a_secr
     stream = io.StringIO()
     configure_logging(level="info", member=None, stream=stream)
     teller = resource.teller()
-    teller.did("AddMember", "Added orders-1 as a learner")
+    teller.record_step("AddMember", "Added orders-1 as a learner")
     teller._log.warning("event_not_written", password="swordfish", peer_secret="swordfish")
     step, slip = [json.loads(line) for line in stream.getvalue().splitlines()]
     assert step["event"] == "step_taken"

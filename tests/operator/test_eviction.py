@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from sybline_operator.cluster.carry_out import carry_out
+from sybline_operator.cluster.execute import execute_step
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
@@ -40,7 +40,7 @@ def cluster(replicas: int) -> Observed:
 def restart(stub: ApiStub, seen: Observed) -> str:
     step = RestartPod("orders-1", seen.pods[1].uid, "a new image")
     wanted = Wanted(parse_spec({}), NAMES, OWNER, "sybline:1", "")
-    return carry_out(step, KubernetesApi(stub.new_client()), None, wanted, seen)
+    return execute_step(step, KubernetesApi(stub.new_client()), None, wanted, seen)
 
 
 def refuse(stub: ApiStub, code: int, *, http_status: int = 0) -> None:

@@ -11,7 +11,7 @@ from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.status import Fact, describe
+from sybline_operator.status import Condition, describe
 from tests.operator.planner_loop import settle
 from tests.operator.world import NAMES, World
 from tests.support.api_server import serving_api
@@ -57,7 +57,7 @@ def locked_out() -> Observed:
     return replace(seen, membership=None, statuses={}, locked_out="members refuse the password")
 
 
-def facts(seen: Observed) -> dict[str, Fact]:
+def facts(seen: Observed) -> dict[str, Condition]:
     goal = Goal(3, "a")
     return {fact.type: fact for fact in describe(seen, make_plan(goal, seen), goal, generation=1)[1]}
 

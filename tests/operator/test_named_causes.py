@@ -84,4 +84,4 @@ def test_a_broker_that_ends_at_once_is_named(kube: Kube) -> None:
     kube.objects[CLUSTER]["status"]["clusterUid"] = "77"
     settle(kube)
     for text in shown(kube):
-        assert "orders-0: CrashLoopBackOff: ended with status 2" in text
+        assert "orders-0: CrashLoopBackOff: exited with status 2" in text

@@ -27,7 +27,7 @@ def test_disks_go_with_the_resource_if_asked_for_and_never_with_the_statefulset(
     add_claim(kube, backup, earlier)  # as an earlier operator had it
     settle(kube)
     assert owners(kube, CLAIM) == [("Backup", "b"), ("SyblineCluster", "1")]
-    assert "blockOwnerDeletion" not in str(kube.objects[CLAIM]), "OpenShift would refuse it"
+    assert "blockOwnerDeletion" not in str(kube.objects[CLAIM]), "OpenShift would reject it"
     kube.objects[CLUSTER]["spec"] = {}
     settle(kube)
     assert owners(kube, CLAIM) == [("Backup", "b")]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline_operator.status import Fact, sum_up, with_trouble
+from sybline_operator.status import Condition, ready_condition, with_trouble
 
 WELL = {
     "SpecValid": True,
@@ -17,10 +17,10 @@ WELL = {
 def ready(**changed: bool | str) -> tuple[bool, str]:
     """Return Ready if only these conditions are not well; a text is the reason of a condition that is False."""
     facts = [
-        Fact(kind, is_true, f"Because{kind}") if not isinstance(is_true, str) else Fact(kind, False, is_true)
+        Condition(kind, is_true, f"Because{kind}") if not isinstance(is_true, str) else Condition(kind, False, is_true)
         for kind, is_true in {**WELL, **changed}.items()
     ]
-    found = sum_up(facts)
+    found = ready_condition(facts)
     return found.is_true, found.reason
 
 
@@ -45,9 +45,10 @@ def test_the_first_thing_that_is_amiss_is_the_reason(kind: str) -> None:
 )
 def test_the_cause_is_the_reason_and_not_what_follows_from_it(amiss: dict[str, str], cause: str) -> None:
     facts = [
-        Fact(kind, not is_true if kind in amiss else is_true, amiss.get(kind, "x")) for kind, is_true in WELL.items()
+        Condition(kind, not is_true if kind in amiss else is_true, amiss.get(kind, "x"))
+        for kind, is_true in WELL.items()
     ]
-    assert sum_up(facts).reason == cause
+    assert ready_condition(facts).reason == cause
 
 
 def test_what_was_chosen_is_not_amiss() -> None:
@@ -60,12 +61,12 @@ def test_a_restart_that_waits_for_its_approval_is_reported_although_all_serve() 
 
 
 def test_of_two_facts_about_one_condition_the_last_one_counts() -> None:
-    facts = [Fact(kind, is_true, "x") for kind, is_true in WELL.items()]
-    assert not sum_up([*facts, Fact("SpecValid", False, "SpecRefused")]).is_true
+    facts = [Condition(kind, is_true, "x") for kind, is_true in WELL.items()]
+    assert not ready_condition([*facts, Condition("SpecValid", False, "SpecRefused")]).is_true
 
 
 def test_the_sentence_for_a_cluster_says_why_it_is_not_as_wanted() -> None:
     serves = "3 of 3 members serve"
-    assert with_trouble(serves, Fact("Ready", True, "AsWanted")) == serves
-    refused = Fact("Ready", False, "PublishesRefused", "publishes are refused: disk is almost full")
+    assert with_trouble(serves, Condition("Ready", True, "AsWanted")) == serves
+    refused = Condition("Ready", False, "PublishesRefused", "publishes are rejected: disk is almost full")
     assert with_trouble(serves, refused) == f"{serves}; {refused.message}"

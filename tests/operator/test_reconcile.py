@@ -16,7 +16,7 @@ from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed
 from sybline_operator.planning.steps import PromoteMember, RestartPod, Step
 from sybline_operator.reconcile import Context, reconcile
-from sybline_operator.tls.upkeep import Upkeep
+from sybline_operator.tls.reconciler import CertificateReconciler
 from tests.operator.api_stub import Answer
 from tests.operator.desired import NAMES, wanted
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
@@ -35,7 +35,7 @@ def test_a_changed_statefulset_is_put_right_and_then_left_alone(kube: Kube) -> N
 
 
 def test_a_step_that_has_to_wait_is_neither_an_event_nor_an_error(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sybline_operator.reconcile.carry_out", lambda *_: "")
+    monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda *_: "")
     reconcile_once(kube)  # makes the certificate, which comes first
     assert reconcile_once(kube)["Progressing"]["reason"] == "PermitFounding"
     events = [each["reason"] for path, each in kube.objects.items() if "/events/" in path]
@@ -160,7 +160,7 @@ def test_the_session_at_the_members_ends_also_if_the_api_server_fails(
     """Otherwise each reconcile of an outage would leave a session and its connections behind."""
     members = Mock(refused_at=set(), is_refused=False)
     members.membership.return_value = members.member_status.return_value = None
-    monkeypatch.setattr("sybline_operator.tls.upkeep.GrpcAdmin", lambda *_: members)
+    monkeypatch.setattr("sybline_operator.tls.reconciler.GrpcAdmin", lambda *_: members)
     settle(kube)
     kube.objects[f"{ROOT}/pods/orders-0"] = {
         "metadata": {"name": "orders-0", "uid": "p"},
@@ -302,7 +302,7 @@ def test_no_member_restarts_or_joins_while_an_object_cannot_be_written(
     settle(kube)
     taken: list[Step] = []
     monkeypatch.setattr("sybline_operator.reconcile.make_plan", lambda *_: Plan(step))
-    monkeypatch.setattr("sybline_operator.reconcile.carry_out", lambda step, *_: taken.append(step) or "")
+    monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda step, *_: taken.append(step) or "")
     kube.objects[CLUSTER]["spec"] = {"config": {"log": {"level": "debug"}}}
     if is_down:
         fail(kube, "PATCH", f"{ROOT}/configmaps/orders-config")
@@ -371,7 +371,7 @@ def test_a_new_ca_does_not_wait_for_a_member_outside_of_the_statefulset(kube: Ku
     for minutes in (0, 5, 10, 15):
         now = datetime.fromisoformat(NOW) + timedelta(minutes=minutes)
         tell = EventRecorder(api, Metrics(), kube.objects[CLUSTER], lambda: NOW)
-        upkeep = Upkeep(api, asked, tell, now=now, before={}, may_write=True)
+        upkeep = CertificateReconciler(api, asked, tell, now=now, before={}, may_write=True)
         upkeep.prepare()
         report = upkeep.finish(seen)
     assert report.status is not None

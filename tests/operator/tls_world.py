@@ -61,7 +61,7 @@ class Member:
         if self.loaded is None:
             return MemberTls(trouble="its pod does not run", is_gone=True)
         if not self.answers:
-            return MemberTls(trouble="does not answer")
+            return MemberTls(trouble="does not respond")
         trusted = frozenset(ca.mark for ca in self.loaded.authorities)
         return MemberTls(frozenset((self.loaded.leaf,)), trusted)
 
@@ -143,7 +143,7 @@ class TlsWorld:
             member.loaded = member.mounted
         self.check()
 
-    def heal(self) -> None:
+    def repair_pods(self) -> None:
         """Let all members run and answer, with the latest files."""
         for name, member in self.members.items():
             member.answers = True

@@ -100,7 +100,7 @@ class World:
     has_workload: bool = False
     template: str = ""
     has_seed: bool = False
-    founded_uid: int = 0
+    bootstrapped_uid: int = 0
     cluster_uid: int = 0
     disks: dict[int, int] = field(default_factory=dict)  # ordinal -> member id
     claims: dict[int, Claim] = field(default_factory=dict)  # by ordinal
@@ -283,7 +283,7 @@ class World:
             statuses={NAMES.pod(o): self._status(o) for o in self.pods if self.runs(o)},
             recorded=self.recorded,
             has_seed=self.has_seed,
-            founded_uid=self.founded_uid,
+            bootstrapped_uid=self.bootstrapped_uid,
             # Long enough for the status, and never long enough for the offer of a recovery.
             recovery=RecoverySeen(without_quorum_s=min(self.leaderless * ROUND_S, 60.0)),
             degraded_s=1_000.0 if self.template in self.refused else 0.0,
@@ -363,7 +363,7 @@ class World:
             is_lost=ordinal in self.unreachable,
         )
 
-    def carry_out(self, step: Step) -> None:
+    def execute_step(self, step: Step) -> None:
         """Carry out a step as the API server and the broker would, or refuse it."""
         alone = 2 if isinstance(step, RestartPod) else 1  # a cluster of at most so many members can spare none
         was_fit = self.has_quorum and len(self.voters()) > alone
@@ -386,7 +386,7 @@ class World:
                     assert not self.members, "a disk is deleted that may have something on it"
                     self.lose_disk(0)
             case RecordFounding():
-                self.founded_uid, self.has_seed = step.cluster_uid, False
+                self.bootstrapped_uid, self.has_seed = step.cluster_uid, False
             case SetReplicas():
                 # A learner that joined during this reconcile may lose its pod, because it has no messages yet.
                 for member in self.voters():

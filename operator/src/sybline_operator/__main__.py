@@ -22,7 +22,7 @@ def main() -> int:
         prog="sybline-operator", description="Turns SyblineCluster resources into running clusters.", allow_abbrev=False
     )
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
-    run = commands.add_parser("run", help="watch and act until SIGTERM", allow_abbrev=False)
+    run = commands.add_parser("run", help="reconcile clusters until SIGTERM", allow_abbrev=False)
     run.add_argument(
         "--namespace",
         type=trim,
@@ -37,11 +37,11 @@ def main() -> int:
         type=trim,
         default="",
         metavar="NAME",
-        help="act only while holding this Lease in the operator's own namespace (with several replicas)",
+        help="use this Lease in the operator's own namespace for leader election",
     )
     run.add_argument("--log-level", type=trim, default="info", choices=("debug", "info", "warning", "error"))
     run.set_defaults(run=_run)
-    crd = commands.add_parser("crd", help="print the resource definition", allow_abbrev=False)
+    crd = commands.add_parser("crd", help="print the CRD", allow_abbrev=False)
     crd.set_defaults(run=_print_crd)
     arguments = parser.parse_args()
     try:

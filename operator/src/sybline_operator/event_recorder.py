@@ -15,7 +15,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import FIELD_MANAGER
 from sybline_operator.planning.reasons import REFUSALS, STEPS
-from sybline_operator.status import Fact
+from sybline_operator.status import Condition
 
 log = structlog.get_logger(__name__)
 
@@ -32,20 +32,20 @@ class EventRecorder:
         metadata = body["metadata"]
         self._log = log.bind(namespace=metadata["namespace"], cluster=metadata["name"])
 
-    def did(self, step: str, text: str) -> None:
+    def record_step(self, step: str, text: str) -> None:
         """Record a step that was taken."""
         assert step in STEPS, step
         self._log.info("step_taken", step=step, reason=text)
         self._metrics.steps.labels(step).inc()
         self._write("Normal", step, text)
 
-    def refused(self, facts: Iterable[Fact]) -> None:
+    def record_refusals(self, facts: Iterable[Condition]) -> None:
         """Record each refusal that the stored conditions do not have yet."""
         before = self._body.get("status", {}).get("conditions", [])
-        told = {condition["reason"] for condition in before}
+        reported = {condition["reason"] for condition in before}
         for fact in facts:
-            if fact.reason in REFUSALS and fact.reason not in told:
-                told.add(fact.reason)
+            if fact.reason in REFUSALS and fact.reason not in reported:
+                reported.add(fact.reason)
                 self._log.warning("refused", step=fact.reason, reason=fact.message)
                 self._metrics.refusals.labels(fact.reason).inc()
                 self._write("Warning", fact.reason, fact.message)
@@ -70,11 +70,11 @@ class EventRecorder:
 def event(about: Json, kind: str, reason: str, text: str, now: str) -> Json:
     """Return an event about an object; `kind` is Normal or Warning, `now` RFC 3339."""
     metadata = about["metadata"]
-    told = hashlib.sha256(f"{metadata['uid']} {reason} {text}".encode()).hexdigest()[:12]
+    reported = hashlib.sha256(f"{metadata['uid']} {reason} {text}".encode()).hexdigest()[:12]
     return {
         "apiVersion": "v1",
         "kind": "Event",
-        "metadata": {"name": f"{metadata['name']}.{told}", "namespace": metadata["namespace"]},
+        "metadata": {"name": f"{metadata['name']}.{reported}", "namespace": metadata["namespace"]},
         "involvedObject": {
             "apiVersion": about["apiVersion"],
             "kind": about["kind"],

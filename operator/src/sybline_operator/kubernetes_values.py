@@ -27,9 +27,9 @@ def is_more(one: str | int, other: str | int) -> bool:
 
 def lasted_s(status: Json, condition: str, value: str, now: str) -> float:
     """Return how many seconds a condition has had a value, or 0 if it is missing or has another value."""
-    for told in status.get("conditions", ()):
-        if told["type"] == condition and told["status"] == value:
-            return seconds_between(told["lastTransitionTime"], now)
+    for reported in status.get("conditions", ()):
+        if reported["type"] == condition and reported["status"] == value:
+            return seconds_between(reported["lastTransitionTime"], now)
     return 0.0
 
 

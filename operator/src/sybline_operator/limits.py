@@ -9,7 +9,7 @@ TRANSFER_TIMEOUT_S: Final = 10.0
 CONNECT_TIMEOUT_S: Final = 2.0
 # Hashing a password is slow on purpose, and even slower on a busy machine.
 LOGIN_TIMEOUT_S: Final = 15.0
-RECONCILE_AGAIN_S: Final = 2.0  # Requeue delay while a step is in progress.
+REQUEUE_S: Final = 2.0  # Requeue delay while a step is in progress.
 # Kubernetes sends no event when a member recovers or a disk has room again.
 RECONCILE_DEGRADED_S: Final = 10.0
 RECONCILE_IDLE_S: Final = 60.0  # Resync period, in case a watch has missed a change.
@@ -17,7 +17,7 @@ RECONCILE_STALE_S: Final = 300.0  # Without a successful reconcile for this long
 ERROR_BACKOFF_S: Final = 5.0  # Initial backoff after a failed reconcile; it doubles with each failure.
 ERROR_BACKOFF_MAX_S: Final = 60.0
 WATCH_S: Final = 300  # A watch is restarted after this time.
-WATCH_AGAIN_S: Final = 2.0  # Delay before a failed watch is restarted.
+WATCH_RESTART_S: Final = 2.0  # Delay before a failed watch is restarted.
 # Maximum backoff for a rejected watch, such as one of a deleted namespace.
 WATCH_RETRY_S_MAX: Final = 30.0
 LIST_TIMEOUT_S: Final = 60.0  # for kopf's requests, except watches
@@ -33,11 +33,11 @@ LEASE_S: Final = 15  # A Lease that has not changed for this long has expired.
 LEASE_RENEW_WITHIN_S: Final = 10.0
 LEASE_RETRY_S: Final = 2.0  # Interval between renewals, or attempts to acquire the Lease.
 LEASE_TIMEOUT_S: Final = 5.0  # for one request about the Lease
-ASKED_AT_ONCE_MAX: Final = 8  # Concurrent calls to the members of one cluster.
+CONCURRENT_CALLS_MAX: Final = 8  # Concurrent calls to the members of one cluster.
 TLS_PROBE_TIMEOUT_S: Final = 5.0
 # Clients that mount the published CAs have them after this time, because kubelets need up to 90 s.
 TLS_CLIENTS_FOLLOW_S: Final = 120.0
-TLS_ENDING_S: Final = 864_000.0  # This close to expiry, a new CA needs only a quorum. The alert fires later.
+TLS_EXPIRING_S: Final = 864_000.0  # This close to expiry, a new CA needs only a quorum. The alert fires later.
 METRICS_PAGE_BYTES_MAX: Final = 16 * 1024 * 1024
 # An outdated pod that is not ready for so long is replaced. Even a slow start takes less.
 STUCK_S: Final = 60.0
@@ -49,7 +49,7 @@ SILENCE_CONNECTIONS_MAX: Final = 64  # at the same time
 DISK_S: Final = 10.0  # for a provisioner to create a disk, before a pod counts as unable to start
 START_S: Final = 180.0  # for a pod to start: its volume is created, its image is pulled, its log is read
 # A first pod that has run this long without bootstrapping started before the seed existed.
-FOUNDING_S: Final = 30.0
+BOOTSTRAP_S: Final = 30.0
 RECOVERY_OFFERED_AFTER_S: Final = 120.0  # without a quorum; until then, missing pods may come back
 RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not seen its order
 PASSWORD_BYTES: Final = 24

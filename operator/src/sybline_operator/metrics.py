@@ -23,7 +23,7 @@ from prometheus_client.registry import Collector
 
 Key = tuple[str, str]  # namespace, name
 _RECONCILE_BUCKETS_S: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
-_CERTIFICATE_ENDS: Final = (("certificate", "notAfter"), ("ca", "caNotAfter"))  # in status.tls
+_EXPIRY_FIELDS: Final = (("certificate", "notAfter"), ("ca", "caNotAfter"))  # in status.tls
 
 # Created metrics add a second series for each counter, for a protocol that is not used here.
 disable_created_metrics()  # type: ignore[no-untyped-call]  # not annotated
@@ -36,25 +36,25 @@ class Metrics:
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         # These metrics keep the names of release 0.1.0, because dashboards and alerts use them.
-        self.reconciles = self._counter("looks", "Reconciles that ended", "outcome")
+        self.reconciles = self._counter("looks", "Finished reconciles", "outcome")
         # Initialise the series, or increase() would miss the first crash.
         for outcome in ("ended", "unanswered", "crashed"):
             self.reconciles.labels(outcome)
         self.reconcile_seconds = Histogram(
             "sybline_operator_look_seconds",
-            "How long a reconcile took",
+            "Duration of a reconcile",
             buckets=_RECONCILE_BUCKETS_S,
             registry=self.registry,
         )
         self.steps = self._counter("steps", "Steps taken", "step")
-        self.refusals = self._counter("refusals", "Refusals told, once for each change", "reason")
+        self.refusals = self._counter("refusals", "Reported warnings, counted when they begin", "reason")
         self.requests = self._counter("api_requests", "Requests to the API server", "verb", "code")
-        self.acts = self._gauge("acts", "1: this replica acts, 0: it stands by")
+        self.acts = self._gauge("acts", "1 if this replica is active, 0 if it stands by")
         self._gauge("build_info", "Always 1", "version").labels(version("sybline")).set(1)
         self.clusters = _Clusters()
         self.registry.register(self.clusters)
 
-    def answered(self, verb: str, status: int) -> None:
+    def count_request(self, verb: str, status: int) -> None:
         """Count a request to the API server. Status 0 means that there was no response."""
         self.requests.labels(verb, str(status) if status else "none").inc()
 
@@ -76,7 +76,7 @@ class _Clusters(Collector):
         self._status: dict[Key, Mapping[str, Any]] = {}
         self.ages_s: Callable[[], Mapping[Key, float]] = dict  # Seconds since each last successful reconcile.
 
-    def tell(self, key: Key, status: Mapping[str, Any]) -> None:
+    def update(self, key: Key, status: Mapping[str, Any]) -> None:
         """Remember the status of a cluster, as written or found unchanged."""
         self._status[key] = status
 
@@ -87,26 +87,26 @@ class _Clusters(Collector):
     def collect(self) -> Iterator[Metric]:
         age = GaugeMetricFamily(
             "sybline_operator_look_age_seconds",
-            "Since a cluster was last reconciled successfully",
+            "Seconds since a cluster's last successful reconcile",
             labels=("namespace", "cluster"),
         )
         for key, age_s in self.ages_s().items():
             age.add_metric(key, age_s)
         condition = GaugeMetricFamily(
             "sybline_operator_cluster_condition",
-            "A condition of a cluster: 1 true, 0 not",
+            "1 if a cluster's condition is true, otherwise 0",
             labels=("namespace", "cluster", "condition"),
         )
         ends = GaugeMetricFamily(
             "sybline_operator_certificate_not_after_seconds",
-            "End of the certificate that the members of a cluster use, as Unix time",
+            "Expiry of the certificate that the members of a cluster use, as Unix time",
             labels=("namespace", "cluster", "kind"),
         )
         for key, status in list(self._status.items()):  # reconciles write from their threads
             for found in status.get("conditions", ()):
                 condition.add_metric((*key, found["type"]), found["status"] == "True")
             tls = status.get("tls") or {}
-            for kind, field in _CERTIFICATE_ENDS:
+            for kind, field in _EXPIRY_FIELDS:
                 if tls.get(field):
                     ends.add_metric((*key, kind), datetime.fromisoformat(tls[field]).timestamp())
         yield from (age, condition, ends)

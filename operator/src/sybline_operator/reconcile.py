@@ -14,8 +14,8 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
-from sybline_operator.cluster.carry_out import carry_out, mend_workload
-from sybline_operator.cluster.console import keep_console
+from sybline_operator.cluster.console import reconcile_console
+from sybline_operator.cluster.execute import execute_step, repair_workload
 from sybline_operator.cluster.given_definitions import read_definitions
 from sybline_operator.cluster.given_secrets import unusable_values
 from sybline_operator.cluster.idempotent_apply import (
@@ -27,7 +27,7 @@ from sybline_operator.cluster.idempotent_apply import (
 )
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.observe import observe
-from sybline_operator.cluster.pod_monitor import keep_pod_monitor
+from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
@@ -38,12 +38,12 @@ from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, R
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.disks import owner_patches
 from sybline_operator.planning.losses import may_take_clients, pods_needed
-from sybline_operator.planning.missing_secrets import await_secrets, tell_lost_secret
+from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import FOR_THE_USER, Refusal
 from sybline_operator.planning.recovery import show_completed
-from sybline_operator.planning.restarts import PendingRestart, Wish, assess_restart
+from sybline_operator.planning.restarts import DesiredTemplate, PendingRestart, assess_restart
 from sybline_operator.planning.steps import (
     AddMember,
     BeginRecovery,
@@ -56,8 +56,8 @@ from sybline_operator.planning.steps import (
 )
 from sybline_operator.resource.parsing import SpecError, check_references, parse_spec, watched_part
 from sybline_operator.resource.spec import ClusterSpec
-from sybline_operator.status import Fact, describe, is_news, merge_conditions, sum_up, with_trouble
-from sybline_operator.tls.upkeep import Upkeep
+from sybline_operator.status import Condition, describe, has_changed, merge_conditions, ready_condition, with_trouble
+from sybline_operator.tls.reconciler import CertificateReconciler
 
 API_VERSION = f"{GROUP}/{VERSION}"
 _UNKNOWN: Final = ClusterSpec()  # Placeholder for a spec that cannot be used at all.
@@ -108,7 +108,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
         if error.status != HTTPStatus.CONFLICT:
             raise
         # An object changed meanwhile, so decide again on the new state.
-        return limits.RECONCILE_AGAIN_S
+        return limits.REQUEUE_S
 
 
 def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
@@ -138,7 +138,7 @@ class _Reconcile:
         self._body = body
         self._wanted = wanted
         self._template = workload.pod_template(wanted)
-        self._wish = Wish(
+        self._wish = DesiredTemplate(
             workload.template_hash(self._template), made_of(wanted, configuration.restart_settings(wanted))
         )
         self._recorder = EventRecorder(context.api, context.metrics, body, context.now)
@@ -161,7 +161,7 @@ class _Reconcile:
             members = [(pod.ip, HTTP_PORT) for pod in seen.pods if pod.ready and pod.ip]
             self._context.follow((names.namespace, names.cluster), members)
             if not self._is_still_wanted(as_read=True):
-                return limits.RECONCILE_AGAIN_S
+                return limits.REQUEUE_S
             if self._body.get("status", {}).get("leader"):
                 self._record({"leader": seen.leader})  # the rest of a reconcile may take seconds while a node is lost
             pending = self._pending_restart(seen)
@@ -171,7 +171,7 @@ class _Reconcile:
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
             done, error, is_invalid = self._take(plan, admin, seen)
         if not self._is_still_wanted():  # the step may have taken seconds
-            return limits.RECONCILE_AGAIN_S
+            return limits.REQUEUE_S
         report = certificates.finish(seen)
         status, facts = describe(
             seen,
@@ -184,21 +184,21 @@ class _Reconcile:
             unwritten=self._unwritten,
         )
         if isinstance(plan.step, RecordFounding | FinishRecovery):
-            status |= _founding(plan.step)
-        report.tell(status, facts)
+            status |= _bootstrap_status(plan.step)
+        report.add_to(status, facts)
         facts += children
         if is_invalid:
             refused = [fact.message for fact in children if fact.type == "SpecValid"]
             facts.append(_not_valid([*refused, error]))
-        ready = sum_up(facts)
+        ready = ready_condition(facts)
         facts.append(ready)
         if plan.step is None and not (goal.paused or goal.spec_refused):
             status["phase"] = with_trouble(status["phase"], ready, is_done=plan.is_done)
         self._write_status(status, facts)
         if not report.is_quiet:
-            return limits.RECONCILE_AGAIN_S
+            return limits.REQUEUE_S
         waits_for_user = goal.paused or is_invalid or plan.refusal in FOR_THE_USER
-        return due_again_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user)
+        return requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user)
 
     def _is_still_wanted(self, *, as_read: bool = False) -> bool:
         """Return whether the resource still exists; the reconcile may have taken seconds.
@@ -215,10 +215,10 @@ class _Reconcile:
             and not (as_read and now["metadata"]["generation"] != metadata["generation"])
         )
 
-    def _certificates(self) -> Upkeep:
+    def _certificates(self) -> CertificateReconciler:
         """Return the certificate reconciler. It runs even with an invalid spec, because certificates still expire."""
         spec = self._wanted.spec
-        return Upkeep(
+        return CertificateReconciler(
             self._api,
             self._wanted,
             self._recorder,
@@ -245,8 +245,8 @@ class _Reconcile:
             template_hash=self._wish.hash,
             made_of=self._wish.made_of.annotation(),
             may_restart=pending is None or pending.may_restart,
-            may_mend=pending is None or pending.may_mend,
-            changes_place=pending is None or pending.changes_place,
+            may_repair=pending is None or pending.may_repair,
+            affects_scheduling=pending is None or pending.affects_scheduling,
             restart_why="" if pending is None else "; ".join(pending.changes),
             delete_claims=spec.storage.retention.on_scale_down == "Delete",
             paused=spec.paused,
@@ -261,21 +261,21 @@ class _Reconcile:
         if plan.step is None:
             return "", "", False
         if isinstance(plan.step, RecordFounding | FinishRecovery):
-            self._record(_founding(plan.step))
+            self._record(_bootstrap_status(plan.step))
         try:
-            if held_up := self._held_up(plan.step):
+            if held_up := self._why_blocked(plan.step):
                 return "", held_up, False
             self._context.may_act()  # the API client does not check this for a change of membership
-            text = carry_out(plan.step, self._api, admin, self._wanted, seen)
+            text = execute_step(plan.step, self._api, admin, self._wanted, seen)
         except (ApiError, AdminError) as error:
             if isinstance(error, ApiError) and error.status == HTTPStatus.CONFLICT:
                 raise
             return "", str(error), isinstance(error, ApiError) and is_refusal(error)
         if text:
-            self._recorder.did(type(plan.step).__name__, text)
+            self._recorder.record_step(type(plan.step).__name__, text)
         return text, "", False
 
-    def _held_up(self, step: Step) -> str:
+    def _why_blocked(self, step: Step) -> str:
         """Return why a step must wait for objects that are not written yet, or "" if it need not wait.
 
         Raises:
@@ -294,20 +294,20 @@ class _Reconcile:
         A bootstrap is recorded before its step. Otherwise a crash after the step would permit a second bootstrap.
         """
         before = self._body.get("status", {})
-        if is_news(status, before):
+        if has_changed(status, before):
             self._patch_status(status)
             self._body["status"] = {**before, **status}
 
-    def _write_status(self, status: Json, facts: list[Fact]) -> None:
+    def _write_status(self, status: Json, facts: list[Condition]) -> None:
         """Write the status if it has changed."""
         before, metadata = self._body.get("status", {}), self._body["metadata"]
         status["conditions"] = merge_conditions(
             facts, before.get("conditions", []), generation=metadata["generation"], now=self._context.now()
         )
-        self._context.metrics.clusters.tell((metadata["namespace"], metadata["name"]), status)
-        if is_news(status, before):
+        self._context.metrics.clusters.update((metadata["namespace"], metadata["name"]), status)
+        if has_changed(status, before):
             self._patch_status(status)
-            self._recorder.refused(facts)
+            self._recorder.record_refusals(facts)
 
     def _patch_status(self, status: Json) -> None:
         """Write into the status of the resource that was read at the beginning.
@@ -348,7 +348,7 @@ class _Reconcile:
             if self._api.get("v1", "Secret", names.namespace, name) is not None:
                 continue
             if is_in_use:
-                yield tell_lost_secret(name, seen)
+                yield describe_lost_secret(name, seen)
                 continue
             body = build(self._wanted, secrets.token_urlsafe(limits.PASSWORD_BYTES))
             if error := refusal(partial(self._api.create, body)):
@@ -356,12 +356,12 @@ class _Reconcile:
 
     def _settings_file(self, seen: Observed) -> str:
         """Return the configuration file. A key that needs a restart changes only when the restart begins."""
-        in_force = None if seen.workload is None else read_made_of(seen.workload.made_of)
+        applied = None if seen.workload is None else read_made_of(seen.workload.made_of)
         return configuration.settings_file(
-            self._wanted, starting_with=None if in_force is None else in_force.settings, present=seen.settings_file
+            self._wanted, starting_with=None if applied is None else applied.settings, present=seen.settings_file
         )
 
-    def _apply_children(self, seen: Observed, missing: list[str]) -> list[Fact]:
+    def _apply_children(self, seen: Observed, missing: list[str]) -> list[Condition]:
         """Apply the objects whose change restarts no member, and return conditions about them.
 
         `missing` explains the Secrets that pods need but cannot use.
@@ -370,7 +370,7 @@ class _Reconcile:
         self._unwritten = "; ".join(str(error) for error in errors if not is_refusal(error))
         refused = [*missing, *(str(error) for error in errors if is_refusal(error))]
         wrong = [_not_valid(refused)] if refused else []
-        return [*wrong, keep_pod_monitor(self._api, self._wanted), keep_console(self._api, self._wanted)]
+        return [*wrong, reconcile_pod_monitor(self._api, self._wanted), reconcile_console(self._api, self._wanted)]
 
     def _apply_quiet(self, seen: Observed) -> Iterator[ApiError]:
         """Apply the objects and yield the errors. An object that cannot be written does not hold up the others."""
@@ -393,7 +393,7 @@ class _Reconcile:
         if not policy.enabled:
             writes.append(partial(delete_ours, api, wanted, *network.POLICY, wanted.names.network_policy))
         writes += [partial(keep_from_pruning, api, wanted.names, secret) for secret in wanted.names.lasting_secrets]
-        writes.append(partial(mend_workload, api, wanted, seen, template=self._template))
+        writes.append(partial(repair_workload, api, wanted, seen, template=self._template))
         writes += self._owner_writes(seen)
         return filter(None, map(refusal, writes))
 
@@ -401,7 +401,7 @@ class _Reconcile:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
         return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
 
-    def _release_disks(self, seen: Observed) -> list[Fact]:
+    def _release_disks(self, seen: Observed) -> list[Condition]:
         """Release disks from the resource if the spec says so, even if the rest of the spec is rejected."""
         spec = self._wanted.spec
         if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
@@ -410,11 +410,11 @@ class _Reconcile:
         return [_not_valid([self._refused, *refused])] if refused else []
 
 
-def _not_valid(why: Iterable[str]) -> Fact:
-    return Fact("SpecValid", False, Refusal.SPEC_REFUSED, "; ".join(why))
+def _not_valid(why: Iterable[str]) -> Condition:
+    return Condition("SpecValid", False, Refusal.SPEC_REFUSED, "; ".join(why))
 
 
-def due_again_s(facts: Iterable[Fact], *, is_done: bool, waits_for_user: bool = False) -> float:
+def requeue_after_s(facts: Iterable[Condition], *, is_done: bool, waits_for_user: bool = False) -> float:
     """Return the seconds until the next reconcile if nothing changes.
 
     `waits_for_user` means that only a user's change can help, which triggers a reconcile anyway.
@@ -422,12 +422,12 @@ def due_again_s(facts: Iterable[Fact], *, is_done: bool, waits_for_user: bool = 
     if waits_for_user:
         return limits.RECONCILE_DEGRADED_S
     if not is_done:
-        return limits.RECONCILE_AGAIN_S
+        return limits.REQUEUE_S
     is_degraded = any(fact.type == "Degraded" and fact.is_true for fact in facts)
     return limits.RECONCILE_DEGRADED_S if is_degraded else limits.RECONCILE_IDLE_S
 
 
-def _founding(step: RecordFounding | FinishRecovery) -> Json:
+def _bootstrap_status(step: RecordFounding | FinishRecovery) -> Json:
     """Return the part of the status that records the bootstrap."""
     status: Json = {"clusterUid": str(step.cluster_uid)}
     if isinstance(step, FinishRecovery):

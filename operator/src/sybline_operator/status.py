@@ -20,7 +20,7 @@ from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_take_
 from sybline_operator.planning.observation import MemberSeen, MemberStatusSeen, Observed, Recorded
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
 from sybline_operator.planning.restarts import PendingRestart
-from sybline_operator.planning.troubles import Ailment, Trouble, trouble_of, troubles, workload_gone
+from sybline_operator.planning.troubles import DegradedReason, Trouble, trouble_of, troubles, workload_gone
 
 CONDITIONS: Final = (
     "Ready",
@@ -38,7 +38,7 @@ CONDITIONS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Fact:
+class Condition:
     """A status condition without its timestamp and generation."""
 
     type: str
@@ -57,7 +57,7 @@ def describe(
     last_error: str = "",
     done: str = "",
     unwritten: str = "",
-) -> tuple[Json, list[Fact]]:
+) -> tuple[Json, list[Condition]]:
     """Return the status without its conditions, and the conditions.
 
     `done` is the message of the executed step. `unwritten` names the objects that the API server could not write, and
@@ -76,7 +76,7 @@ def describe(
         "replicas": len(seen.pods),
         "readyReplicas": ready,
         "selector": ",".join(f"{k}={v}" for k, v in sorted(seen.names.selector.items())),
-        "clusterUid": str(seen.founded_uid or ""),
+        "clusterUid": str(seen.bootstrapped_uid or ""),
         # The size in the claim template, which changes only when every disk has grown.
         "storageSize": None if seen.workload is None else seen.workload.storage_size,
         "leader": seen.leader,
@@ -98,7 +98,7 @@ def describe(
         found = [*workload_gone(seen), *found]
     if unwritten:
         found.insert(0, Trouble(Refusal.OBJECT_NOT_WRITTEN, unwritten))
-    facts = _facts(seen, plan, goal, ready, news, has_failed=bool(last_error))
+    facts = _conditions(seen, plan, goal, ready, news, has_failed=bool(last_error))
     return status, [*facts, _degraded(found)]
 
 
@@ -111,34 +111,36 @@ _CONSEQUENCES: Final = {
 }
 
 
-def sum_up(facts: list[Fact]) -> Fact:
+def ready_condition(facts: list[Condition]) -> Condition:
     """Return the condition Ready, which sums up the others.
 
     If it is False, it names the cause, not a consequence such as "0 of 3 pods serve".
     """
-    told = {fact.type: fact for fact in facts}
+    reported = {fact.type: fact for fact in facts}
     should_be = {"SpecValid": True, "Available": True, "TLSReady": True, "Degraded": False}
-    if not told["Paused"].is_true:
+    if not reported["Paused"].is_true:
         should_be["Progressing"] = False
-    if told["TLSReady"].reason == "Disabled":
+    if reported["TLSReady"].reason == "Disabled":
         del should_be["TLSReady"]
-    amiss = [told[kind] for kind, wanted in should_be.items() if told[kind].is_true is not wanted]
+    amiss = [reported[kind] for kind, wanted in should_be.items() if reported[kind].is_true is not wanted]
     if amiss:
         cause = min(amiss, key=_distance)
-        return Fact("Ready", False, cause.reason, cause.message)
-    if told["Progressing"].reason == Refusal.RESTART_WAITS:  # the user chose to wait, but the spec is not yet applied
-        return Fact("Ready", True, Refusal.RESTART_WAITS, told["Progressing"].message)
-    return Fact("Ready", True, "AsWanted")
+        return Condition("Ready", False, cause.reason, cause.message)
+    if (
+        reported["Progressing"].reason == Refusal.RESTART_WAITS
+    ):  # the user chose to wait, but the spec is not yet applied
+        return Condition("Ready", True, Refusal.RESTART_WAITS, reported["Progressing"].message)
+    return Condition("Ready", True, "AsWanted")
 
 
-def _distance(amiss: Fact) -> int:
+def _distance(amiss: Condition) -> int:
     """Return a sort key: the cause first, then consequences, then conditions without a refusal."""
     if amiss.reason not in REFUSALS:
         return 2
     return int(amiss.reason in _CONSEQUENCES)
 
 
-def with_trouble(phase: str, ready: Fact, *, is_done: bool = True) -> str:
+def with_trouble(phase: str, ready: Condition, *, is_done: bool = True) -> str:
     """Return the text of the column STATUS, with the reason why the cluster is not ready.
 
     While the operator waits, the text begins with the cause; consequences are left out.
@@ -150,7 +152,7 @@ def with_trouble(phase: str, ready: Fact, *, is_done: bool = True) -> str:
     return _short(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _distance(ready) == 0 else phase
 
 
-def merge_conditions(facts: list[Fact], before: list[Json], *, generation: int, now: str) -> list[Json]:
+def merge_conditions(facts: list[Condition], before: list[Json], *, generation: int, now: str) -> list[Json]:
     """Return the conditions in order, each with its transition time. The last condition of a type wins."""
     old = {condition["type"]: condition for condition in before}
     for fact in {fact.type: fact for fact in facts}.values():
@@ -168,7 +170,7 @@ def merge_conditions(facts: list[Fact], before: list[Json], *, generation: int, 
     return [old[kind] for kind in CONDITIONS if kind in old]
 
 
-def is_news(status: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
+def has_changed(status: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
     """Return whether the status differs from the stored one."""
     return any(before.get(key) != _as_stored(value) for key, value in status.items())
 
@@ -184,40 +186,42 @@ def _phase(seen: Observed, plan: Plan, goal: Goal, last_error: str, done: str) -
     if goal.paused:
         return "Paused"
     if goal.spec_refused:
-        return _short(f"The spec is refused: {goal.spec_refused}")
+        return _short(f"The spec is invalid: {goal.spec_refused}")
     if last_error:
-        return _short(f"Tries again: {last_error}")
+        return _short(f"Retrying: {last_error}")
     if plan.step is not None:
-        return _short(done or f"Under way: {type(plan.step).__name__}")
+        return _short(done or f"In progress: {type(plan.step).__name__}")
     if plan.waiting:
-        return _short(f"Waits: {plan.waiting}")
+        return _short(f"Waiting: {plan.waiting}")
     serving = f"{seen.serving} of {goal.replicas} members serve"
-    return f"{serving}; a restart waits" if plan.refusal is Refusal.RESTART_WAITS else serving
+    return f"{serving}; a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else serving
 
 
-def _facts(seen: Observed, plan: Plan, goal: Goal, ready: int, news: str, *, has_failed: bool) -> list[Fact]:
+def _conditions(seen: Observed, plan: Plan, goal: Goal, ready: int, news: str, *, has_failed: bool) -> list[Condition]:
     return [
         _spec(seen, goal),
-        Fact("Paused", goal.paused, "Paused" if goal.paused else "Running"),
+        Condition("Paused", goal.paused, "Paused" if goal.paused else "Running"),
         _quorum(seen, goal),
         _recovery(seen, goal),
         _available(seen, goal, ready),
-        Fact("Progressing", not plan.is_done, _progress(plan, has_failed=has_failed), news),
+        Condition("Progressing", not plan.is_done, _progress(plan, has_failed=has_failed), news),
     ]
 
 
-def _spec(seen: Observed, goal: Goal) -> Fact:
+def _spec(seen: Observed, goal: Goal) -> Condition:
     if goal.spec_refused:
-        return Fact("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
+        return Condition("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
     leader = seen.statuses.get(seen.leader)  # The leader's settings and definitions are the effective ones.
-    return Fact("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
+    return Condition("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
 
 
-def _available(seen: Observed, goal: Goal, ready: int) -> Fact:
+def _available(seen: Observed, goal: Goal, ready: int) -> Condition:
     if not may_take_clients(goal.replicas, seen):
-        return Fact("Available", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
+        return Condition("Available", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
-    return Fact("Available", serves, "Serving" if serves else "NotServing", f"{ready} of {goal.replicas} pods serve")
+    return Condition(
+        "Available", serves, "Serving" if serves else "NotServing", f"{ready} of {goal.replicas} pods serve"
+    )
 
 
 def _waits_for_voters(seen: Observed, goal: Goal) -> str:
@@ -228,35 +232,35 @@ def _waits_for_voters(seen: Observed, goal: Goal) -> str:
     )
 
 
-def _quorum(seen: Observed, goal: Goal) -> Fact:
+def _quorum(seen: Observed, goal: Goal) -> Condition:
     if seen.membership is not None and not may_take_clients(goal.replicas, seen):
-        return Fact("QuorumHealthy", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
+        return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     if seen.membership is not None:
-        return Fact("QuorumHealthy", True, "LeaderConfirmed")
+        return Condition("QuorumHealthy", True, "LeaderConfirmed")
     if seen.locked_out:
-        return Fact("QuorumHealthy", seen.has_leader, Refusal.LOGIN_REFUSED, seen.locked_out)
+        return Condition("QuorumHealthy", seen.has_leader, Refusal.LOGIN_REFUSED, seen.locked_out)
     loss = recovery.assess(seen)
     if loss is None:
-        return Fact("QuorumHealthy", False, "NotFounded", "the cluster has not been founded yet")
+        return Condition("QuorumHealthy", False, "NotFounded", "the cluster has not been bootstrapped yet")
     reason = Refusal.QUORUM_LOST if loss.is_offered else "NoLeader"
-    return Fact("QuorumHealthy", False, reason, loss.text)
+    return Condition("QuorumHealthy", False, reason, loss.text)
 
 
-def _recovery(seen: Observed, goal: Goal) -> Fact:
+def _recovery(seen: Observed, goal: Goal) -> Condition:
     """Return whether a recovery is in progress, or why a request for one is rejected."""
     if seen.recovery.record is not None:
-        return Fact("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
+        return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
     wrong = recovery.why_refused(goal.recovery, seen)
     if wrong:
-        return Fact("Recovery", False, Refusal.RECOVERY_REFUSED, wrong)
+        return Condition("Recovery", False, Refusal.RECOVERY_REFUSED, wrong)
     loss = recovery.assess(seen)
     is_offered = loss is not None and loss.is_offered
-    return Fact("Recovery", False, "Offered" if is_offered else "NotNeeded")
+    return Condition("Recovery", False, "Offered" if is_offered else "NotNeeded")
 
 
-def _degraded(found: list[Trouble]) -> Fact:
-    reason = found[0].reason if found else Ailment.ALL_FIT
-    return Fact("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
+def _degraded(found: list[Trouble]) -> Condition:
+    reason = found[0].reason if found else DegradedReason.ALL_FIT
+    return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
 
 
 def _progress(plan: Plan, *, has_failed: bool) -> str:
@@ -351,6 +355,6 @@ def _trouble(seen: Observed, member: int, name: str) -> str:
         texts.append("its claim was created again, so this is another disk")
     elif member in seen.recorded and seen.names.claim_of(name) not in seen.claims:
         texts.append("its claim is gone")
-    elif seen.is_claim_going(name):
+    elif seen.is_claim_deleting(name):
         texts.append("its claim was deleted: the disk will be deleted with the pod")
     return "; ".join(texts)

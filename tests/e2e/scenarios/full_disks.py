@@ -34,7 +34,7 @@ def fill(life: Life) -> None:
     with _small_volume(life, name) as volume:
         brokers = life.incarnations()
         volume.do(f"! cat /dev/zero >{volume.path}/{FILLER}")  # until nothing more fits
-        _wait_until_told(life, "ResourcesShort", f"{name} is short of disk")
+        _wait_until_told(life, "ResourcesShort", f"{name} is low on disk")
         volume.do(f"rm {volume.path}/{FILLER}")
         life.settle(3)
         assert life.incarnations() == brokers, "a broker was restarted"

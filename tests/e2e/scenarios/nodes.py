@@ -143,7 +143,7 @@ def lose_power(life: Life) -> None:
 
 def _is_told(life: Life, name: str) -> bool:
     row = next(member for member in life.members() if member["name"] == name)
-    return reason_of(life, "Degraded") == "NodeLost" and "does not answer" in row["trouble"]
+    return reason_of(life, "Degraded") == "NodeLost" and "does not respond" in row["trouble"]
 
 
 def _is_ready(kube: Kube, node: str) -> bool:

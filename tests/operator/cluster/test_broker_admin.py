@@ -13,7 +13,7 @@ def test_a_member_that_accepts_a_connection_and_is_silent_does_not_get_the_time_
     with socket.create_server(("127.0.0.1", 0)) as silent:
         admin = GrpcAdmin([f"127.0.0.1:{silent.getsockname()[1]}"], Credentials("a", "b"))
         with pytest.raises(AdminError, match=r"^TransferLeadership: UNAVAILABLE: "):  # not DEADLINE_EXCEEDED
-            admin.hand_over(1)
+            admin.transfer_leadership(1)
 
 
 def test_clusters_that_are_reconciled_at_once_share_one_event_loop() -> None:

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from sybline_operator.cluster.console import keep_console
+from sybline_operator.cluster.console import reconcile_console
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.console import deployment, ingress
@@ -43,7 +43,7 @@ class Server:
 
 
 def keep(server: Any, **console: Any) -> Any:
-    return keep_console(server, wanted(console=console))
+    return reconcile_console(server, wanted(console=console))
 
 
 def test_the_objects_come_and_go_with_the_spec() -> None:

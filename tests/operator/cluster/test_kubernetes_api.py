@@ -25,7 +25,7 @@ def answers() -> list[tuple[str, int]]:
 
 @pytest.fixture
 def api(stub: ApiStub, answers: list[tuple[str, int]]) -> KubernetesApi:
-    return KubernetesApi(stub.new_client(), on_answer=lambda *answer: answers.append(answer), timeout_s=60.0)
+    return KubernetesApi(stub.new_client(), on_response=lambda *answer: answers.append(answer), timeout_s=60.0)
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_deleting_what_is_gone_or_another_one_of_that_name_does_no_harm(stub: Ap
 
 def test_a_write_that_is_forbidden_is_not_sent(stub: ApiStub) -> None:
     def forbid() -> None:
-        raise ApiError("write", 0, "another replica acts")
+        raise ApiError("write", 0, "another replica holds the Lease")
 
     api = KubernetesApi(stub.new_client(), before_write=forbid)
     with pytest.raises(ApiError, match="another replica"):
@@ -83,7 +83,7 @@ def test_no_server_listens(stub: ApiStub, answers: list[tuple[str, int]]) -> Non
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))  # and does not listen; nothing else can
         stub.url = f"http://127.0.0.1:{unused.getsockname()[1]}"
-        lost = KubernetesApi(stub.new_client(), on_answer=lambda *a: answers.append(a))
+        lost = KubernetesApi(stub.new_client(), on_response=lambda *a: answers.append(a))
         with pytest.raises(ApiError) as error:
             lost.list("v1", "Pod", "here", {})
     assert error.value.status == 0

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from sybline_operator.cluster.kubernetes_api import ApiError
-from sybline_operator.cluster.pod_monitor import keep_pod_monitor
+from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.json_object import Json
 from sybline_operator.planning.reasons import REFUSALS
 from tests.operator.desired import NAMES, wanted
@@ -34,7 +34,7 @@ class Server:
 
 
 def keep(server: Any, *, asked: bool = True) -> Any:
-    return keep_pod_monitor(server, wanted(monitoring={"podMonitor": asked}))
+    return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked}))
 
 
 def test_a_missing_definition_is_a_condition_and_an_event_and_no_crash() -> None:

@@ -42,7 +42,7 @@ def test_a_container_that_is_being_made_is_in_no_trouble() -> None:
 @pytest.mark.parametrize(
     ("ended_at", "is_ready", "text"),
     [
-        ("2026-01-01T00:00:03Z", False, "ended soon after its start with status 1, and was started again"),
+        ("2026-01-01T00:00:03Z", False, "exited soon after its start with status 1, and was started again"),
         ("2026-01-01T00:00:03Z", True, ""),
         ("2026-01-01T08:00:00Z", False, ""),  # it served for hours, and catches up again
     ],

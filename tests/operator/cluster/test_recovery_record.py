@@ -7,7 +7,7 @@ import pytest
 from sybline_operator.cluster.recovery_record import config_map, order_patch, read_recovery
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.planning import recovery
-from sybline_operator.planning.observation import RecoveryRecord, RecoverySeen, Victim
+from sybline_operator.planning.observation import FenceTarget, RecoveryRecord, RecoverySeen
 from tests.operator.desired import NAMES, wanted
 from tests.operator.recovery_world import lost, request_of
 
@@ -20,7 +20,7 @@ RECORD = RecoveryRecord(
     77,
     4,
     100,
-    (Victim("orders-1", "u", "data-orders-1", "c"), Victim("orders-2", "", "data-orders-2", "d")),
+    (FenceTarget("orders-1", "u", "data-orders-1", "c"), FenceTarget("orders-2", "", "data-orders-2", "d")),
 )
 NOW = "2026-01-01T00:05:00Z"
 
@@ -44,7 +44,7 @@ def test_a_record_is_read_as_it_was_written_and_its_order_is_told_apart() -> Non
     assert seen_in(body, {}) == RecoverySeen(RECORD)
     ordered = {**body, "data": {**body["data"], **order_patch(RECORD)["data"]}}
     assert seen_in(ordered, {}) == RecoverySeen(RECORD, is_ordered=True)
-    assert seen_in({"data": {"takenBack": "r"}}, {}) == RecoverySeen(taken_back="r")
+    assert seen_in({"data": {"takenBack": "r"}}, {}) == RecoverySeen(cancelled_request="r")
     assert seen_in(None, {}) == RecoverySeen()
 
 

@@ -211,7 +211,7 @@ def test_secrets_outlive_the_resource_as_the_disks_do() -> None:
         ),
         (
             {"monitoring": {"podMonitor": True}, "config": {"metrics": {"require_client_cert": True}}},
-            "members would refuse Prometheus",
+            "members would reject Prometheus",
         ),
     ],
 )

@@ -39,14 +39,14 @@ def test_at_the_wanted_size_nothing_is_done_whatever_the_unit() -> None:
     found = seen(claim(0, 1), claim(1, 1), claim(2, 1), template="1024Mi")
     assert disks.next_step("1Gi", found) is None
     assert not disks.waited_for("1Gi", found)
-    assert not disks.hindrance("1Gi", found)
+    assert not disks.expansion_blocker("1Gi", found)
 
 
 def test_if_one_disk_may_not_grow_none_does() -> None:
     barred = replace(claim(2, 1), refused="the class does not allow it")
     found = seen(claim(0, 1), claim(1, 1), barred)
     assert disks.next_step("2Gi", found) is None
-    assert "data-orders-2 cannot grow to 2Gi: the class" in disks.hindrance("2Gi", found)
+    assert "data-orders-2 cannot grow to 2Gi: the class" in disks.expansion_blocker("2Gi", found)
 
 
 def test_the_statefulset_waits_for_the_provisioner_whose_words_are_reported() -> None:
@@ -106,7 +106,7 @@ def test_the_pod_template_in_force_outlives_the_statefulset() -> None:
     goal = Goal(3, "b", may_restart=False, storage_size="20Gi")
     world.wanted_template = "b"
     while (step := make_plan(goal, world.observe()).step) is not None:
-        world.carry_out(step)
+        world.execute_step(step)
         world.pass_time()
     assert world.template_gib == 20
     assert world.template == "a"

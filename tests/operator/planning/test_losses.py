@@ -17,7 +17,7 @@ from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import TakeMessages
-from sybline_operator.status import Fact, describe
+from sybline_operator.status import Condition, describe
 from tests.operator.kube import CLUSTER, ROOT, Kube, reconcile_once, settle
 from tests.operator.planner_loop import run, strive
 from tests.operator.planning.test_budget import members
@@ -35,14 +35,14 @@ def see(monkeypatch: pytest.MonkeyPatch) -> Callable[[Observed], None]:
         @contextmanager
         def observed(*args: Any, **named: Any) -> Iterator[tuple[Observed, None]]:
             with observe(*args, **named) as (found, _):
-                yield replace(found, membership=members.membership, pods=members.pods, founded_uid=77), None
+                yield replace(found, membership=members.membership, pods=members.pods, bootstrapped_uid=77), None
 
         monkeypatch.setattr("sybline_operator.reconcile.observe", observed)
 
     return show
 
 
-def facts(seen: Observed, goal: Goal = GOAL) -> dict[str, Fact]:
+def facts(seen: Observed, goal: Goal = GOAL) -> dict[str, Condition]:
     return {fact.type: fact for fact in describe(seen, Plan(), goal, generation=1)[1]}
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.missing_secrets import await_secrets, tell_lost_secret
+from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
 from sybline_operator.planning.observation import Observed, RecoveryRecord
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
@@ -36,7 +36,7 @@ def test_no_member_is_restarted_while_a_secret_that_pods_mount_is_missing() -> N
         assert (waits.step, waits.refusal) == (None, Refusal.SPEC_REFUSED)
         assert waits.waiting == "the Secret orders-peer is gone"
         assert await_secrets(plan, [], seen) == plan
-        world.carry_out(plan.step)
+        world.execute_step(plan.step)
 
 
 def test_no_member_is_fenced_while_the_survivor_could_not_start_again(settled: Observed) -> None:
@@ -48,9 +48,9 @@ def test_no_member_is_fenced_while_the_survivor_could_not_start_again(settled: O
 def test_the_secret_of_members_is_made_again_once_the_only_pod_that_runs_is_deleted(settled: Observed) -> None:
     alone = replace(settled, pods=settled.pods[:1])
     advice = "delete the pod orders-0"
-    assert advice in tell_lost_secret(NAMES.peer_secret, alone)
-    assert advice not in tell_lost_secret(NAMES.admin_secret, alone)
-    assert advice not in tell_lost_secret(NAMES.peer_secret, settled)
+    assert advice in describe_lost_secret(NAMES.peer_secret, alone)
+    assert advice not in describe_lost_secret(NAMES.admin_secret, alone)
+    assert advice not in describe_lost_secret(NAMES.peer_secret, settled)
     going = {name: replace(claim, deleting=True) for name, claim in alone.claims.items()}
     doomed = replace(alone, claims=going, membership=None)
-    assert advice not in tell_lost_secret(NAMES.peer_secret, doomed)
+    assert advice not in describe_lost_secret(NAMES.peer_secret, doomed)

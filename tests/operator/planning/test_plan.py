@@ -68,7 +68,7 @@ def _never_shrinking(goals: list[Goal]) -> list[Goal]:
             st.booleans(),
             storage_size=st.sampled_from(["10Gi", "10Gi", "20Gi"]),
             may_restart=st.booleans(),
-            may_mend=st.booleans(),
+            may_repair=st.booleans(),
         ),
         min_size=1,
         max_size=4,
@@ -90,12 +90,12 @@ def test_whatever_is_killed_stale_or_interrupted_it_converges_and_breaks_no_quor
         _check_restarts(goal, seen, plan.step)
         if plan.step is not None and not turn.interrupted:
             fit = world.fit()
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
             if isinstance(plan.step, RemoveMember):
                 assert world.fit() >= min(fit, goal.replicas, 2), "a member alone has all there is"
     world.unreachable.clear()
     if _survives(world) and not world.doomed:  # otherwise it waits until the administrator scales up
-        settle(world, replace(goals[-1], template_hash="c", may_restart=True, may_mend=True))
+        settle(world, replace(goals[-1], template_hash="c", may_restart=True, may_repair=True))
 
 
 def _check_restarts(goal: Goal, seen: Observed, step: Step | None) -> None:
@@ -107,7 +107,7 @@ def _check_restarts(goal: Goal, seen: Observed, step: Step | None) -> None:
         assert step.pod in stuck
     if isinstance(step, WriteTemplate):
         assert stuck
-        assert goal.may_mend
+        assert goal.may_repair
 
 
 def _happen(world: World, turn: Round) -> None:
@@ -120,7 +120,7 @@ def _happen(world: World, turn: Round) -> None:
         world.kill(turn.ordinal)
     elif turn.fault == "disk" and bears and world.cluster_uid:
         world.lose_disk(turn.ordinal)
-    elif turn.fault == "claim" and world.founded_uid and turn.ordinal in world.pods:
+    elif turn.fault == "claim" and world.bootstrapped_uid and turn.ordinal in world.pods:
         world.delete_claim(turn.ordinal)
     elif turn.fault == "copy" and bears:
         world.copy_disk(turn.ordinal)
@@ -134,7 +134,7 @@ def _happen(world: World, turn: Round) -> None:
         world.lose_workload()
     elif turn.fault == "all pods" and not world.doomed:
         world.lose_workload(with_pods=True)
-    elif turn.fault == "seed left" and world.founded_uid and len(world.members) == 1:
+    elif turn.fault == "seed left" and world.bootstrapped_uid and len(world.members) == 1:
         world.has_seed = True  # by a crash; it is removed before a member joins
 
 

@@ -134,7 +134,7 @@ def test_a_needed_disk_whose_claim_was_deleted_is_kept_also_when_the_status_is_l
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
-    world.founded_uid, world.recorded = 0, {}
+    world.bootstrapped_uid, world.recorded = 0, {}
     world.unreachable.add(0)
     strive(world, Goal(2, template))
     assert 1 in world.disks
@@ -153,7 +153,7 @@ def test_a_cluster_is_recorded_although_one_of_its_disks_was_deleted() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
-    world.founded_uid, world.recorded = 0, {}
+    world.bootstrapped_uid, world.recorded = 0, {}
     strive(world, Goal(3, "a"))
     assert len(world.voters()) == 3  # so that the deleted one may be removed
 
@@ -199,7 +199,7 @@ def test_other_members_join_although_a_learners_node_is_lost() -> None:
     world.lose_disk(1)
     waits = strive(world, Goal(5, "a"))
     assert len(world.voters()) == 4
-    assert waits.waiting == f"{NAMES.pod(3)} must catch up, but the leader does not hear it"
+    assert waits.waiting == f"{NAMES.pod(3)} must catch up, but the leader cannot reach it"
     world.unreachable.clear()
     settle(world, Goal(5, "a"))
 

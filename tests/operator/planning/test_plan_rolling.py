@@ -54,7 +54,7 @@ def test_a_roll_whose_leave_ends_stops_between_two_members_and_goes_on_with_it()
         plan = make_plan(Goal(3, "b", may_restart=not is_half), world.observe())
         if plan.step is not None:
             taken.append(plan.step)
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
     assert sorted(pod.template for pod in world.pods.values()) == ["a", "a", "b"]
     assert plan == Plan(refusal=Refusal.RESTART_WAITS)
     steps = settle(world, Goal(3, "b"))
@@ -138,7 +138,7 @@ def test_a_new_cluster_whose_disks_are_refused_too_gets_the_mended_template() ->
     seen = replace(world.observe(), claims={})
     assert isinstance(make_plan(Goal(3, "c"), seen).step, WriteTemplate)
     assert seen.workload is not None
-    just_made = replace(seen, workload=replace(seen.workload, is_followed=False))
+    just_made = replace(seen, workload=replace(seen.workload, is_generation_observed=False))
     assert make_plan(Goal(3, "c"), just_made).step is None, "the controller has not tried to create them yet"
 
 
@@ -199,7 +199,7 @@ def test_a_pod_on_a_node_that_does_not_answer_is_left_alone_whatever_changes(in_
     settle(world, Goal(3, "a"))
     world.template = in_force
     seen = world.observe()
-    lost = replace(seen.pods[2], ready=False, is_lost=True, trouble="node2 does not answer")
+    lost = replace(seen.pods[2], ready=False, is_lost=True, trouble="node2 does not respond")
     plan = make_plan(Goal(3, "b", may_restart=False), replace(seen, pods=(*seen.pods[:2], lost)))
     assert plan.step is None
 
@@ -218,9 +218,9 @@ def test_a_pod_that_no_node_takes_is_no_way_around_an_approval() -> None:
     seen = world.observe()
     unplaced = replace(seen.pods[2], ready=False, running=False, node="", trouble="0/3 nodes")
     drained = replace(seen, pods=(*seen.pods[:2], unplaced))
-    waits = Goal(3, "b", may_restart=False, changes_place=False)
+    waits = Goal(3, "b", may_restart=False, affects_scheduling=False)
     assert make_plan(waits, drained).step is None
-    placed = replace(waits, changes_place=True)
+    placed = replace(waits, affects_scheduling=True)
     assert isinstance(make_plan(placed, drained).step, WriteTemplate)
 
 
@@ -265,7 +265,7 @@ def test_a_restart_is_not_over_before_the_last_member_serves_again() -> None:
         world.pass_time()
         plan = make_plan(Goal(3, "b"), world.observe())
         if plan.step is not None:
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
     seen = world.observe()
     [away] = [pod for pod in seen.pods if not pod.ready]
     assert make_plan(Goal(3, "b"), seen).waiting == f"{away.name} does not serve again yet"
@@ -286,7 +286,7 @@ def test_a_pod_that_scaling_down_left_on_a_silent_node_holds_nothing_up() -> Non
         ready=False,
         terminating=True,
         is_lost=True,
-        trouble="node5 does not answer",
+        trouble="node5 does not respond",
     )
     small = replace(seen.claims[NAMES.claim(2)], name=NAMES.claim(4), requested_bytes=20 << 30)
     grown = {

@@ -46,7 +46,7 @@ def test_a_member_alone_is_joined_by_two_voters_at_once_for_two_bear_no_loss(rep
         world.pass_time()
         plan = make_plan(Goal(replicas, "a"), world.observe())
         if plan.step is not None:
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
         if len(world.voters()) == 2:
             assert [member.behind for member in world.members] == [0, 0, 0]
 
@@ -157,7 +157,7 @@ def test_a_pod_that_is_not_made_yet_is_not_called_refused() -> None:
     world.replicas = 5
     seen = world.observe()
     assert seen.workload is not None
-    just_scaled = replace(seen, workload=replace(seen.workload, is_followed=False))
+    just_scaled = replace(seen, workload=replace(seen.workload, is_generation_observed=False))
     assert make_plan(Goal(5, "a"), just_scaled) == Plan(waiting=f"{NAMES.pod(3)} starts")
     assert make_plan(Goal(5, "a"), seen).refusal is Refusal.POD_CANNOT_START
 
@@ -238,6 +238,6 @@ def test_a_new_cluster_that_was_scaled_to_nothing_by_hand_starts_all_the_same() 
     while not world.has_workload:
         step = make_plan(Goal(3, "a"), world.observe()).step
         assert step is not None
-        world.carry_out(step)
+        world.execute_step(step)
     world.replicas = 0
     settle(world, Goal(3, "a"))

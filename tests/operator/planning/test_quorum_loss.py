@@ -55,8 +55,8 @@ def test_a_lost_quorum_is_reported_with_the_members_that_answer_and_those_that_a
     assert told["QuorumHealthy"] == (
         False,
         Refusal.QUORUM_LOST,
-        "no leader that a quorum confirms: 1 of 3 voters answers, 2 are needed; missing: orders-1 (its pod has "
-        "another disk), orders-2 (its pod has another disk); to go on with orders-0 alone, see status.recovery",
+        "no leader with a quorum: 1 of 3 voters responds, 2 are needed; missing: orders-1 (its pod has "
+        "another disk), orders-2 (its pod has another disk); to recover from orders-0 alone, see status.recovery",
     )
     assert told["Available"][0] is False
     assert told["Recovery"][:2] == (False, "Offered")
@@ -66,7 +66,7 @@ def test_when_every_disk_is_new_the_status_says_how_to_begin_again() -> None:
     world = lost(0, 1, 2)
     assert "empty status.clusterUid" in facts(world)["QuorumHealthy"][2]
     assert plan_for(world).step is None
-    world.founded_uid = 0
+    world.bootstrapped_uid = 0
     assert plan_for(world).step == PermitFounding()
 
 
@@ -146,7 +146,7 @@ def test_a_cluster_that_is_being_founded_has_lost_nothing() -> None:
         assert recovery.show(world.observe()) is None
         step = make_plan(Goal(3, "a"), world.observe()).step
         if step is not None:
-            world.carry_out(step)
+            world.execute_step(step)
 
 
 def test_members_that_start_again_are_waited_for_and_this_is_reported() -> None:
@@ -170,7 +170,7 @@ def test_a_majority_that_answers_and_has_no_leader_yet_is_told_to_elect_one() ->
     loss = recovery.assess(world.observe())
     assert loss is not None
     assert not loss.is_offered
-    assert "2 of 3 voters answer, 2 are needed; missing: orders-2" in loss.text
+    assert "2 of 3 voters respond, 2 are needed; missing: orders-2" in loss.text
     assert loss.text.endswith("enough to elect a leader: wait")
 
 
@@ -179,7 +179,7 @@ def test_without_any_disk_that_answers_nothing_is_offered() -> None:
     world.lose_node(0)
     loss = recovery.assess(world.observe())
     assert loss is not None
-    assert (loss.text, loss.request) == ("no member that has a disk of this cluster answers", "")
+    assert (loss.text, loss.request) == ("no member that has a disk of this cluster responds", "")
 
 
 def test_members_that_serve_and_only_do_not_answer_the_operator_are_reported_as_that() -> None:
@@ -188,7 +188,7 @@ def test_members_that_serve_and_only_do_not_answer_the_operator_are_reported_as_
     loss = recovery.assess(unreached)
     assert loss is not None
     assert not loss.is_offered
-    assert "no member answers the operator" in loss.text
+    assert "no member responds to the operator" in loss.text
     wish = Goal(3, "a")
     _, found = describe(unreached, make_plan(wish, unreached), wish, generation=1)
     assert {fact.type: fact.is_true for fact in found}["Available"], "clients are served"
@@ -198,7 +198,7 @@ def test_members_of_two_clusters_are_not_compared() -> None:
     world = lost(1, 2)
     seen = world.observe()
     stranger = replace(seen.statuses["orders-0"], cluster_uid=9)
-    seen = replace(seen, statuses={**seen.statuses, "orders-1": stranger}, founded_uid=0)
+    seen = replace(seen, statuses={**seen.statuses, "orders-1": stranger}, bootstrapped_uid=0)
     loss = recovery.assess(seen)
     assert loss is not None
     assert not loss.is_offered
@@ -243,12 +243,12 @@ def test_without_a_quorum_no_claim_is_deleted() -> None:
 def test_without_a_quorum_nothing_is_founded_even_when_the_status_was_wiped() -> None:
     world = lost(0, 1)
     assert plan_for(world).step is None
-    world.founded_uid = 0
+    world.bootstrapped_uid = 0
     for _ in range(ROUNDS_MAX):
         world.pass_time()
         step = plan_for(world).step
         if step is not None:
-            world.carry_out(step)  # asserts that no second cluster is permitted
+            world.execute_step(step)  # asserts that no second cluster is permitted
     assert world.founded == 1
 
 
@@ -257,13 +257,13 @@ def test_a_resource_made_again_over_old_disks_finds_its_cluster_and_founds_no_ot
     """The status that named the cluster was deleted with the resource. The new one has fewer replicas than members."""
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
-    world.founded_uid, world.recorded = 0, {}
+    world.bootstrapped_uid, world.recorded = 0, {}
     world.has_seed = wiped  # also with a permission that outlived its resource
     if wiped:
         world.disks.pop(0)  # the first pod comes back with an empty disk
         world.claims.pop(0)
     run(world, Goal(1, "a"))
-    assert (world.founded, world.founded_uid, world.has_seed) == (1, 77, False)
+    assert (world.founded, world.bootstrapped_uid, world.has_seed) == (1, 77, False)
     assert len(world.voters()) == 1
 
 
@@ -272,7 +272,7 @@ def test_blank_disks_of_a_cluster_that_was_never_founded_are_no_hindrance() -> N
     world = LostWorld("a")
     goal = Goal(3, "a")
     for _ in range(2):
-        world.carry_out(make_plan(goal, world.observe()).step)
+        world.execute_step(make_plan(goal, world.observe()).step)
     world._create(0)
     world.lose_workload(with_pods=True)
     world.has_seed = False
@@ -284,13 +284,13 @@ def test_blank_disks_of_a_cluster_that_was_never_founded_are_no_hindrance() -> N
 def test_a_disk_that_cannot_be_read_forbids_the_founding() -> None:
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
-    world.founded_uid, world.recorded = 0, {}
+    world.bootstrapped_uid, world.recorded = 0, {}
     world.unreachable = {0, 1, 2}
     for _ in range(20):
         world.pass_time()
         step = plan_for(world).step
         if step is not None:
-            world.carry_out(step)
+            world.execute_step(step)
     plan = plan_for(world)
     assert plan.step is None
     assert "data-orders-0, data-orders-1, data-orders-2 may have messages" in plan.waiting
@@ -306,7 +306,7 @@ def test_pods_of_members_that_were_removed_by_hand_come_back() -> None:
 
 def test_nothing_is_done_with_members_of_another_cluster_than_the_one_that_was_founded() -> None:
     world = LostWorld.of(3)
-    world.founded_uid = 5
+    world.bootstrapped_uid = 5
     world.lose_disk(1)
     world.pass_time()
     plan = plan_for(world, replicas=1, template_hash="b")
@@ -319,4 +319,4 @@ def test_nothing_is_offered_while_a_member_that_may_have_more_refuses_the_operat
     loss = recovery.assess(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None
     assert not loss.is_offered
-    assert "orders-1 refuse the username and password in the Secret orders-admin" in loss.text
+    assert "orders-1 reject the username and password in the Secret orders-admin" in loss.text

@@ -54,7 +54,7 @@ def take_steps(world: LostWorld, goal: Goal, count: int) -> None:
     while count:
         step = make_plan(goal, world.observe()).step
         if step is not None:
-            world.carry_out(step)
+            world.execute_step(step)
             count -= 1
         world.pass_time()
 
@@ -86,7 +86,7 @@ def _begun(world: LostWorld) -> Goal:
     goal = Goal(world.replicas, "a", recovery=request_of(world))
     step = make_plan(goal, world.observe()).step
     assert isinstance(step, BeginRecovery)
-    world.carry_out(step)
+    world.execute_step(step)
     return goal
 
 
@@ -168,7 +168,7 @@ def test_the_others_are_fenced_then_the_survivor_is_ordered_then_it_grows_again(
         "PromoteMember",
         "PromoteMember",
     ]
-    assert world.founded_uid == world.cluster_uid != 77
+    assert world.bootstrapped_uid == world.cluster_uid != 77
     assert survivor in {member.id for member in world.members}
     assert len(world.voters()) == 3
     assert run(world, goal) == [], "the annotation that stays asks for nothing more"
@@ -235,7 +235,7 @@ def test_a_cancelled_recovery_does_not_begin_again_when_the_better_member_misses
     assert "was cancelled" in facts(world, replicas=5, recovery=goal.recovery)["Recovery"][2]
     assert world.disks[1] == more
     strive(world, Goal(5, "a"))  # the annotation is removed
-    assert world.taken_back == ""
+    assert world.cancelled_request == ""
     strive(world, goal)
     assert world.record is not None, "asked for once more, it begins"
 
@@ -267,7 +267,7 @@ def test_a_survivor_that_is_no_longer_what_was_asked_for_is_not_ordered_again() 
         world.pass_time()
         plan = make_plan(goal, world.observe())
         if plan.step is not None:
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
         if world.is_ordered:
             break
     world.is_mounted_late = True
@@ -314,9 +314,9 @@ def test_whatever_is_interrupted_stale_or_done_twice_it_ends_with_one_cluster(
         if turn == "half":
             world.do_half(step)
             continue
-        world.carry_out(step)
+        world.execute_step(step)
         if turn == "twice":  # two operators at once
-            world.carry_out(step)
+            world.execute_step(step)
     for ordinal in gone:
         if silent:
             world.node_is_given_up(ordinal)
@@ -335,7 +335,7 @@ def test_the_record_of_the_end_is_in_status_before_the_order_goes() -> None:
         if isinstance(step, FinishRecovery):
             break
         if step is not None:
-            world.carry_out(step)
+            world.execute_step(step)
     world.do_half(step)  # killed between the two
     run(world, goal)
     assert len(world.voters()) == 3

@@ -18,14 +18,14 @@ from sybline_operator.planning.observation import Observed, PodSeen, WorkloadSee
 from sybline_operator.planning.restarts import (
     DAYS,
     Cause,
+    DesiredTemplate,
     PendingRestart,
-    Wish,
     assess_restart,
     is_in_window,
     next_opening,
 )
 from sybline_operator.resource.spec import Restarts, Window
-from sybline_operator.status import is_news
+from sybline_operator.status import has_changed
 from tests.operator.desired import NAMES, wanted
 
 NOON = datetime(2026, 11, 25, 12, tzinfo=UTC)  # a Wednesday
@@ -117,9 +117,9 @@ def test_without_windows_none_is_open_and_none_comes() -> None:
 # --- causes and changes ---
 
 
-def wish(wanted: Wanted) -> Wish:
+def wish(wanted: Wanted) -> DesiredTemplate:
     template = workload.pod_template(wanted)
-    return Wish(workload.template_hash(template), made_of(wanted, restart_settings(wanted)))
+    return DesiredTemplate(workload.template_hash(template), made_of(wanted, restart_settings(wanted)))
 
 
 def running(*pods: Wanted, template: Wanted | None = None) -> Observed:
@@ -144,7 +144,7 @@ def running(*pods: Wanted, template: Wanted | None = None) -> Observed:
             )
             for o, each in enumerate(made)
         ),
-        founded_uid=77,
+        bootstrapped_uid=77,
     )
 
 
@@ -186,7 +186,7 @@ def test_a_setting_that_members_take_while_they_run_causes_no_restart() -> None:
 
 def test_another_default_image_is_the_operators_doing_and_waits() -> None:
     found = pending(wanted("sybline:1"), wanted("sybline:2"))
-    assert (found.cause, found.may_restart, found.may_mend) == (Cause.OPERATOR, False, False)
+    assert (found.cause, found.may_restart, found.may_repair) == (Cause.OPERATOR, False, False)
     assert found.changes == ("broker image sybline:1 -> sybline:2",)
     assert f"sybline.io/approve-restart={found.approve_with}" in found.waits_for()
 
@@ -238,22 +238,22 @@ def test_a_second_operator_upgrade_waits_although_a_default_was_written_into_the
 
 
 def test_a_new_cluster_is_mended_when_the_operators_own_image_is_put_right() -> None:
-    unfounded = replace(running(wanted("sybline:mistyped")), founded_uid=0)
+    unfounded = replace(running(wanted("sybline:mistyped")), bootstrapped_uid=0)
     found = assess_restart(wish(wanted("sybline:1")), unfounded, Restarts(), approved_with="", now=NOON)
     assert found is not None
-    assert (found.cause, found.may_restart, found.may_mend) == (Cause.OPERATOR, False, True)
+    assert (found.cause, found.may_restart, found.may_repair) == (Cause.OPERATOR, False, True)
 
 
 @pytest.mark.parametrize(
-    ("spec", "changes_place"),
+    ("spec", "affects_scheduling"),
     [
         ({"image": "sybline:2"}, False),
         ({"resources": {"requests": {"cpu": "1"}}}, True),
         ({"scheduling": {"nodeSelector": {"disk": "fast"}}}, True),
     ],
 )
-def test_a_change_says_whether_it_could_find_a_pod_another_node(spec: dict[str, Any], changes_place: bool) -> None:
-    assert pending(wanted(), wanted(**spec)).changes_place is changes_place
+def test_a_change_says_whether_it_could_find_a_pod_another_node(spec: dict[str, Any], affects_scheduling: bool) -> None:
+    assert pending(wanted(), wanted(**spec)).affects_scheduling is affects_scheduling
 
 
 def test_another_way_to_build_pods_is_the_operators_doing_and_waits(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -280,7 +280,7 @@ def test_with_the_policy_approval_a_change_waits_for_the_very_template_to_be_app
     token = wish(after).hash if approved else wish(wanted(image="sybline:3")).hash
     found = pending(wanted(), after, policy="Approval", approved_with=token)
     assert (found.may_restart, found.is_approved) == (approved, approved)
-    assert found.may_mend, "what cannot run is replaced all the same"
+    assert found.may_repair, "what cannot run is replaced all the same"
 
 
 @pytest.mark.parametrize("rules", [Restarts(policy="Approval"), Restarts(windows=[window("22:00", 4)])])
@@ -312,12 +312,12 @@ def test_with_windows_a_change_waits_for_the_next_one(policy: str) -> None:
 
 def test_a_restart_that_waits_is_no_news_once_it_is_stored() -> None:
     status = {"pendingRestart": pending(wanted("sybline:1"), wanted("sybline:2")).row()}
-    assert is_news(status, {})
+    assert has_changed(status, {})
     stored = {key: value for key, value in status["pendingRestart"].items() if value is not None}
     assert "nextWindow" not in stored, "a merge patch takes it away"
-    assert not is_news(status, {"pendingRestart": stored})
-    assert is_news({"pendingRestart": None}, {"pendingRestart": stored})
-    assert not is_news({"pendingRestart": None}, {})
+    assert not has_changed(status, {"pendingRestart": stored})
+    assert has_changed({"pendingRestart": None}, {"pendingRestart": stored})
+    assert not has_changed({"pendingRestart": None}, {})
 
 
 def test_a_roll_that_has_begun_goes_on_and_one_outside_its_window_does_not() -> None:

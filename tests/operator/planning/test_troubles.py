@@ -12,9 +12,9 @@ from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import ClaimSeen, Observed, PodSeen, Recorded, WorkloadSeen
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import SetReplicas
-from sybline_operator.planning.troubles import Ailment, troubles
-from sybline_operator.reconcile import due_again_s
-from sybline_operator.status import Fact, describe, member_rows
+from sybline_operator.planning.troubles import DegradedReason, troubles
+from sybline_operator.reconcile import requeue_after_s
+from sybline_operator.status import Condition, describe, member_rows
 from tests.operator.planning.test_budget import members
 from tests.operator.world import NAMES, own_status
 
@@ -48,7 +48,7 @@ def test_the_deleted_claim_of_a_member_alone_is_told_before_its_pod_ends() -> No
     [trouble] = troubles(doomed, 1)
     assert trouble.reason is Refusal.DISK_DELETED
     assert "scale up to 3" in trouble.text
-    [*_, trouble] = troubles(replace(doomed, membership=None, founded_uid=77), 1)
+    [*_, trouble] = troubles(replace(doomed, membership=None, bootstrapped_uid=77), 1)
     assert trouble.reason is Refusal.DISK_DELETED
     assert "do not delete the pod" in trouble.text
 
@@ -69,20 +69,20 @@ def test_a_full_disk_is_reported_with_the_name_of_its_member() -> None:
     seen = replace(well(), statuses={NAMES.pod(0): own_status(1, publishes_refused_because=full)})
     [trouble] = troubles(seen, 3)
     assert trouble.reason is Refusal.PUBLISHES_REFUSED
-    assert trouble.text == "publishes are refused: disk is almost full on orders-1"
+    assert trouble.text == "publishes are rejected: disk is almost full on orders-1"
 
 
 def test_a_member_without_room_is_reported_although_the_others_go_on() -> None:
     seen = replace(well(), statuses={NAMES.pod(1): own_status(2, short_of=("disk", "open_files"))})
     [trouble] = troubles(seen, 3)
-    assert trouble.text == "orders-1 is short of disk and open files"
+    assert trouble.text == "orders-1 is low on disk and open files"
 
 
 def test_a_configuration_that_a_member_refuses_is_reported_with_its_reason() -> None:
     refusing = own_status(2, settings_refused_because="limits.x: unknown key")
     [trouble] = troubles(replace(well(), statuses={NAMES.pod(1): refusing}), 3)
     assert trouble.reason is Refusal.SETTINGS_REFUSED
-    assert trouble.text == "orders-1 refuses its configuration: limits.x: unknown key"
+    assert trouble.text == "orders-1 rejects its configuration: limits.x: unknown key"
     new = WorkloadSeen(replicas=3, template={}, template_hash="new", storage_size="1Gi")
     assert troubles(replace(well(), workload=new, statuses={NAMES.pod(1): refusing}), 3) == [], "it is restarted soon"
 
@@ -92,7 +92,7 @@ def test_what_the_cluster_does_not_do_as_the_spec_says_is_told_beside_the_accept
     seen = replace(well(), statuses=statuses)
     leader = NAMES.ordinal(seen.leader)
     _, facts = describe(seen, Plan(), Goal(3, "a"), generation=1)
-    assert facts[0] == Fact("SpecValid", True, "Accepted", f"as {leader} sees it; b")
+    assert facts[0] == Condition("SpecValid", True, "Accepted", f"as {leader} sees it; b")
     assert not facts[-1].is_true, "it may be what an administrator wants, so nothing is degraded"
 
 
@@ -101,14 +101,14 @@ def test_members_that_cannot_use_redis_are_reported_with_its_reason() -> None:
     statuses = {name: own_status(1, session_store_unreachable_because=why) for name, why in said.items()}
     [trouble] = troubles(replace(well(), statuses=statuses), 3)
     assert trouble.reason is Refusal.SESSION_STORE_UNREACHABLE
-    assert trouble.text == "orders-0, orders-2: logins are refused, because Redis cannot be used: wrong password"
+    assert trouble.text == "orders-0, orders-2: logins are rejected, because Redis cannot be used: wrong password"
 
 
 def test_a_pod_on_a_silent_node_is_reported_with_what_to_do_if_it_is_gone_for_good() -> None:
-    seen = with_pod(well(), 2, ready=False, is_lost=True, trouble="node3 does not answer")
+    seen = with_pod(well(), 2, ready=False, is_lost=True, trouble="node3 does not respond")
     [trouble] = troubles(seen, 3)
     assert trouble.reason is Refusal.NODE_LOST
-    assert "orders-2: node3 does not answer" in trouble.text
+    assert "orders-2: node3 does not respond" in trouble.text
     assert "lost for good, delete the claim data-orders-2" in trouble.text
 
 
@@ -144,7 +144,7 @@ def test_a_member_that_its_leader_does_not_hear_does_not_serve_whatever_kubernet
 
 
 @pytest.mark.parametrize(
-    "state", [{"is_lost": True, "trouble": "node3 does not answer"}, {"running": False, "node": "", "trouble": TIED}]
+    "state", [{"is_lost": True, "trouble": "node3 does not respond"}, {"running": False, "node": "", "trouble": TIED}]
 )
 def test_without_a_leader_there_is_no_advice_to_delete_a_disk(state: dict[str, Any]) -> None:
     """The disk may have messages that no other disk has, for instance in a cluster of one member."""
@@ -161,9 +161,9 @@ def test_there_is_no_advice_to_delete_the_only_disk_of_a_leader_on_a_silent_node
 
 
 def test_a_pod_with_a_needed_disk_whose_claim_was_deleted_is_to_stay_on_its_silent_node() -> None:
-    lost = with_pod(well(1), 0, ready=False, is_lost=True, trouble="node3 does not answer")
+    lost = with_pod(well(1), 0, ready=False, is_lost=True, trouble="node3 does not respond")
     claims = {name: replace(claim, deleting=True) for name, claim in lost.claims.items()}
-    told = troubles(replace(lost, claims=claims, membership=None, founded_uid=77), 1)
+    told = troubles(replace(lost, claims=claims, membership=None, bootstrapped_uid=77), 1)
     assert [trouble.reason for trouble in told] == [Refusal.DISK_DELETED, Refusal.NODE_LOST]
     assert all("do not delete the pod" in trouble.text for trouble in told)
 
@@ -185,21 +185,21 @@ def test_when_nodes_have_no_room_there_is_no_advice_to_delete_a_disk() -> None:
 
 def test_a_voter_that_lags_is_named_although_its_pod_is_ready() -> None:
     [trouble] = troubles(members(3, lagging=1), 3)
-    assert trouble.reason is Ailment.MEMBERS_UNFIT
+    assert trouble.reason is DegradedReason.MEMBERS_UNFIT
     assert trouble.text == "orders-2 lags"
 
 
 def test_the_worst_is_the_reason_and_all_are_reported() -> None:
     seen = with_pod(well(5), 1, ready=False, running=False)
-    seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not answer")
+    seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not respond")
     found = troubles(seen, 5)
-    assert [trouble.reason for trouble in found] == [Refusal.NODE_LOST, Ailment.PODS_MISSING]
+    assert [trouble.reason for trouble in found] == [Refusal.NODE_LOST, DegradedReason.PODS_MISSING]
 
 
 def test_a_degraded_cluster_is_reconciled_more_often() -> None:
-    well, ill = Fact("Degraded", False, "AllFit"), Fact("Degraded", True, "PublishesRefused")
-    rest, ailing = due_again_s([well], is_done=True), due_again_s([ill], is_done=True)
-    assert due_again_s([ill], is_done=False) < ailing < rest
+    well, ill = Condition("Degraded", False, "AllFit"), Condition("Degraded", True, "PublishesRefused")
+    rest, ailing = requeue_after_s([well], is_done=True), requeue_after_s([ill], is_done=True)
+    assert requeue_after_s([ill], is_done=False) < ailing < rest
 
 
 # --- rows ---
@@ -312,7 +312,7 @@ def test_a_node_that_fell_silent_is_told_from_a_pod_that_is_not_ready(
 ) -> None:
     found: PodSeen = pod_seen(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
     assert found.is_lost is lost
-    assert ("node3 does not answer" in found.trouble) is lost
+    assert ("node3 does not respond" in found.trouble) is lost
     assert Names("here", "orders").pod(2) == found.name
 
 
@@ -328,16 +328,16 @@ def test_a_pod_behind_a_gate_of_a_load_balancer_is_not_told_as_a_lost_node() -> 
 def test_missing_pods_without_a_statefulset_are_reported() -> None:
     """For instance, the operator was paused after it had deleted the StatefulSet to enlarge disks."""
     goal = Goal(3, "a")
-    gone = replace(well(), founded_uid=77)
+    gone = replace(well(), bootstrapped_uid=77)
     while_paused = degraded(gone, Plan(waiting="paused"), goal)
-    assert while_paused.reason == Ailment.PODS_MISSING
+    assert while_paused.reason == DegradedReason.PODS_MISSING
     assert "no StatefulSet orders" in while_paused.message
     assert not degraded(gone, Plan(SetReplicas(3, "")), goal).is_true
     whole = replace(gone, workload=WorkloadSeen(3, {}, "a", "10Gi"))
     assert not degraded(whole, Plan(), goal).is_true
 
 
-def degraded(seen: Observed, plan: Plan, goal: Goal) -> Fact:
+def degraded(seen: Observed, plan: Plan, goal: Goal) -> Condition:
     _, facts = describe(seen, plan, goal, generation=1)
     return next(fact for fact in facts if fact.type == "Degraded")
 
@@ -356,9 +356,9 @@ def test_a_deleted_claim_is_reported_while_its_disk_is_in_use(deleted: int, advi
 
 
 def test_a_pod_that_was_only_just_deleted_is_not_told_as_refused() -> None:
-    gone = replace(well(), founded_uid=77, workload=WorkloadSeen(3, {}, "a", "10Gi"), degraded_s=3_600.0)
+    gone = replace(well(), bootstrapped_uid=77, workload=WorkloadSeen(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
-    for before, reason in (("NodeLost", Ailment.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):
+    for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):
         [trouble] = troubles(replace(gone, degraded_as=before), 3)
         assert trouble.reason is reason
 
@@ -391,7 +391,7 @@ def test_a_member_that_runs_and_is_never_ready_is_reported_in_its_own_words() ->
 
 def test_a_lost_node_is_the_reason_even_after_a_pod_that_cannot_start() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, trouble="ImagePullBackOff: x")
-    seen = with_pod(seen, 2, ready=False, is_lost=True, trouble="node3 does not answer")
+    seen = with_pod(seen, 2, ready=False, is_lost=True, trouble="node3 does not respond")
     assert [trouble.reason for trouble in troubles(seen, 3)] == [Refusal.NODE_LOST, Refusal.POD_CANNOT_START]
 
 

@@ -99,7 +99,7 @@ def stub(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[WatchedStu
 async def test_a_namespace_that_is_gone_with_its_role_ends_nothing_for_the_others(
     stub: WatchedStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handlers.Pauses, "__iter__", lambda _: repeat(0.01))
+    monkeypatch.setattr(handlers.RetryDelays, "__iter__", lambda _: repeat(0.01))
     cluster = {"metadata": {"name": "orders", "namespace": "here", "uid": "1"}}
     stub.objects[CLUSTERS.format("here")]["items"] = [cluster]
     stub.instead = lambda _, path: (403, {"code": 403}) if "/gone/" in path else None
@@ -147,7 +147,7 @@ async def test_objects_of_others_are_neither_listed_nor_watched(stub: WatchedStu
 
 async def test_after_an_error_a_watch_begins_again(stub: WatchedStub, monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens while etcd has no leader."""
-    monkeypatch.setattr(limits, "WATCH_AGAIN_S", 0.01)
+    monkeypatch.setattr(limits, "WATCH_RESTART_S", 0.01)
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
     failure = {"type": "ERROR", "object": {"code": 500, "message": "etcdserver: no leader"}}
     for plural in ("syblineclusters", "pods"):
@@ -210,7 +210,7 @@ async def test_a_pod_without_a_cluster_causes_no_reconcile() -> None:
     reconciled: list[str] = []
     rounds = ReconcileQueue(lambda _, name: reconciled.append(name), Metrics())
     for name in ("", "orders"):
-        await handlers.child_moved("here", {CLUSTER_LABEL: name}, handlers.Memo(rounds))
+        await handlers.on_child_event("here", {CLUSTER_LABEL: name}, handlers.Memo(rounds))
     assert not rounds.ages_s()
     await rounds.stop()
     assert reconciled == []
@@ -220,7 +220,7 @@ async def test_an_api_group_that_is_down_does_not_disturb_the_watches(
     stub: WatchedStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For instance, the kinds of metrics.k8s.io cannot be listed while the metrics server is down."""
-    monkeypatch.setattr(handlers.Pauses, "__iter__", lambda _: repeat(0.01))
+    monkeypatch.setattr(handlers.RetryDelays, "__iter__", lambda _: repeat(0.01))
     stub.objects["/apis"]["groups"].append(_group("metrics.k8s.io", "v1beta1"))
     stub.instead = lambda _, path: (503, {"code": 503}) if "metrics.k8s.io" in path else None
     cluster = {"metadata": {"name": "orders", "namespace": "here", "uid": "1"}}

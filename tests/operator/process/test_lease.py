@@ -8,7 +8,7 @@ import pytest
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.process import lease as lease_module
-from sybline_operator.process.lease import Candidate, Lease, NotActing, acquire, keep
+from sybline_operator.process.lease import Candidate, Lease, NotLeaseHolderError, acquire, keep
 from tests.operator.api_stub import ApiStub
 
 PATH = "/apis/coordination.k8s.io/v1/namespaces/here/leases/operator"
@@ -47,7 +47,7 @@ def test_of_two_exactly_one_gets_it(stub: ApiStub, clock: Clock) -> None:
     assert not two.try_once()
     assert two.holder == "one"
     one.check()
-    with pytest.raises(NotActing):
+    with pytest.raises(NotLeaseHolderError):
         two.check()
 
 
@@ -83,7 +83,7 @@ def test_an_operator_that_was_suspended_notices_that_it_no_longer_acts(stub: Api
     assert not two.try_once()
     clock.now_s += limits.LEASE_S + 1
     assert two.try_once()
-    with pytest.raises(NotActing):
+    with pytest.raises(NotLeaseHolderError):
         one.check()
     assert not one.try_once()
     assert two.try_once()

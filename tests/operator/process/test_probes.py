@@ -42,15 +42,15 @@ async def test_without_a_host_it_answers_at_the_addresses_of_both_families() -> 
 def told() -> Metrics:
     metrics = Metrics()
     metrics.clusters.ages_s = lambda: {KEY: 3.0}
-    metrics.clusters.tell(
+    metrics.clusters.update(
         KEY,
         {
             "conditions": [{"type": "Available", "status": "True"}, {"type": "Degraded", "status": "False"}],
             "tls": {"notAfter": "2026-01-01T00:00:00Z", "caNotAfter": None},
         },
     )
-    metrics.answered("get", 200)
-    metrics.answered("get", 0)
+    metrics.count_request("get", 200)
+    metrics.count_request("get", 0)
     return metrics
 
 

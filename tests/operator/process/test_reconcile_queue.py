@@ -173,6 +173,6 @@ async def test_a_cluster_that_no_watch_reports_is_found_by_listing(
     monkeypatch.setattr(limits, "RECONCILE_IDLE_S", 0.01)
     queue.add("here", "orders")
     await until(lambda: seen.count["orders"] == 1)
-    queue.keep_finding(lambda: [("here", "orders"), ("here", "silent")])
+    queue.start_discovery(lambda: [("here", "orders"), ("here", "silent")])
     await until(lambda: seen.count["silent"] == 1)
     assert seen.count["orders"] == 1, "whose turn comes by itself"

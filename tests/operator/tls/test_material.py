@@ -21,7 +21,7 @@ from sybline_operator.manifests.certificates import certificate, host_names, nee
 from sybline_operator.tls.checking import SOURCE_AUTHORITIES_MAX, check_usable, has_name
 from sybline_operator.tls.material import Material, read_material
 from sybline_operator.tls.self_signed import (
-    Terms,
+    CertificateParameters,
     authority_data,
     make_authority,
     make_material,
@@ -157,9 +157,9 @@ def test_what_is_asked_of_cert_manager_has_every_name_that_is_needed() -> None:
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def terms(duration: int = 100, renew_before: int = 30, ca_duration: int = 1_000) -> Terms:
+def terms(duration: int = 100, renew_before: int = 30, ca_duration: int = 1_000) -> CertificateParameters:
     """Return terms with these hours."""
-    return Terms(
+    return CertificateParameters(
         "Sybline member",
         host_names(wanted()),
         NAMES.peer_identity,
@@ -223,7 +223,9 @@ def test_a_ca_of_the_user_may_have_a_key_that_no_member_could_use() -> None:
         (terms(), 1_000, False, False, (True, True)),  # the CA ended
     ],
 )
-def test_what_is_due(changed: Terms, hours: int, asked: bool, settled: bool, due: tuple[bool, bool]) -> None:
+def test_what_is_due(
+    changed: CertificateParameters, hours: int, asked: bool, settled: bool, due: tuple[bool, bool]
+) -> None:
     authority = make_authority(terms(), NOW)
     issued = make_material(authority, terms(), NOW)
     found = what_is_due(authority, issued, changed, NOW + timedelta(hours=hours), is_asked=asked, may_rotate=settled)
@@ -233,7 +235,7 @@ def test_what_is_due(changed: Terms, hours: int, asked: bool, settled: bool, due
 def test_a_certificate_is_made_again_for_other_names_and_for_another_ca() -> None:
     authority, other = make_authority(terms(), NOW), make_authority(terms(), NOW)
     issued = make_material(authority, terms(), NOW)
-    more = Terms(
+    more = CertificateParameters(
         "Sybline member",
         [*host_names(wanted()), "mq.test"],
         NAMES.peer_identity,

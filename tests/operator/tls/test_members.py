@@ -18,7 +18,7 @@ from sybline.tls.certificates import CertificateFacts
 from sybline.tls.material import load_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
-from sybline_operator.tls.material import Mark, Material, read_material
+from sybline_operator.tls.material import CertificateId, Material, read_material
 from sybline_operator.tls.members import _SHOWN, Probe, probing_context
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
@@ -69,7 +69,7 @@ class Shown:
         return tuple(_facts(ca.mark) for ca in self.of.authorities)
 
 
-def _facts(mark: Mark) -> CertificateFacts:
+def _facts(mark: CertificateId) -> CertificateFacts:
     return CertificateFacts(mark.serial, "", 0.0, float(mark.not_after_s), ())
 
 
@@ -114,7 +114,7 @@ def probe(trusting: Material) -> Probe:
 def test_a_member_is_seen_with_what_it_shows_and_trusts() -> None:
     serves = material(OLD, NEW)
     with member(serves, page(serves, serves)) as address:
-        seen = probe(serves).look({"orders-0": address})["orders-0"]
+        seen = probe(serves).probe_all({"orders-0": address})["orders-0"]
     assert seen.trouble == ""
     assert seen.shown == {serves.leaf}
     assert seen.trusted == {ca.mark for ca in serves.authorities}
@@ -123,14 +123,14 @@ def test_a_member_is_seen_with_what_it_shows_and_trusts() -> None:
 def test_a_member_that_shows_clients_and_members_different_certificates_shows_both() -> None:
     first, second = material(OLD), material(OLD)
     with member(first, page(first, second)) as address:
-        seen = probe(first).look({"orders-0": address})["orders-0"]
+        seen = probe(first).probe_all({"orders-0": address})["orders-0"]
     assert seen.shown == {first.leaf, second.leaf}
 
 
 def test_only_a_ca_that_a_member_trusts_in_every_use_counts() -> None:
     both, one = material(OLD, NEW), material(OLD)
     with member(both, page(both, one)) as address:
-        seen = probe(both).look({"orders-0": address})["orders-0"]
+        seen = probe(both).probe_all({"orders-0": address})["orders-0"]
     assert seen.trusted == {ca.mark for ca in one.authorities}
 
 
@@ -143,7 +143,7 @@ def test_only_a_ca_that_a_member_trusts_in_every_use_counts() -> None:
 )
 def test_a_certificate_that_cannot_be_verified_is_reported(serves: Material, trouble: str) -> None:
     with member(serves, page(serves, serves)) as address:
-        seen = probe(material(OLD)).look({"orders-0": address})["orders-0"]
+        seen = probe(material(OLD)).probe_all({"orders-0": address})["orders-0"]
     assert seen.trouble.startswith(trouble)
 
 
@@ -155,12 +155,12 @@ def test_a_member_that_does_not_answer_is_reported_and_does_not_delay_the_others
         member(serves, "", status=403) as closed,
     ):
         addresses = {"a": good, "b": plain, "c": closed, "d": free_address(), "e": ""}
-        seen = probe(serves).look(addresses)
+        seen = probe(serves).probe_all(addresses)
     assert {name: found.trouble for name, found in seen.items()} == {
         "a": "",
-        "b": "does not answer: wrong version number",
-        "c": "its metrics answer with status 403",
-        "d": "does not answer: Connection refused",
+        "b": "does not respond: wrong version number",
+        "c": "its metrics endpoint returns status 403",
+        "d": "does not respond: Connection refused",
         "e": "its pod does not run",
     }
 
@@ -171,7 +171,7 @@ def test_the_name_of_a_queue_makes_no_lines() -> None:
     serves = material(OLD)
     queues = write_family(Family("sybline_bytes", "gauge", "_"), [(label_text(queue=name), 0)])
     with member(serves, queues + page(serves, serves)) as address:
-        seen = probe(serves).look({"orders-0": address})["orders-0"]
+        seen = probe(serves).probe_all({"orders-0": address})["orders-0"]
     assert seen.trouble == ""
     assert seen.shown == {serves.leaf}
 
@@ -179,5 +179,5 @@ def test_the_name_of_a_queue_makes_no_lines() -> None:
 def test_a_page_without_certificates_shows_no_trusted_ca() -> None:
     serves = material(OLD)
     with member(serves, "sybline_raft_term 3\n") as address:
-        seen = probe(serves).look({"orders-0": address})["orders-0"]
+        seen = probe(serves).probe_all({"orders-0": address})["orders-0"]
     assert seen.trusted == set()

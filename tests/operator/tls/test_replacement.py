@@ -29,7 +29,7 @@ def settle(world: TlsWorld) -> list[Act]:
     """Reconcile without faults until nothing is left to do, and return the steps."""
     acts: list[Act] = []
     for _ in range(LOOKS_MAX):
-        world.heal()
+        world.repair_pods()
         plan = world.act(world.look())
         if plan.act is not None:
             acts.append(plan.act)
@@ -99,12 +99,12 @@ def test_a_member_that_does_not_answer_blocks_the_next_phase_and_is_named() -> N
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
-    world.heal()
+    world.repair_pods()
     world.members[NAMES[1]].answers = False
     world.now_s += 10 * CLIENTS_FOLLOW_S
     plan = world.decide(world.look())
     assert plan.act is None
-    assert f"{NAMES[1]} (does not answer)" in plan.waiting
+    assert f"{NAMES[1]} (does not respond)" in plan.waiting
 
 
 def test_a_new_ca_gets_all_the_way_without_a_pod_that_does_not_run() -> None:
@@ -134,7 +134,7 @@ def test_the_old_ca_stays_until_a_container_that_starts_again_finds_the_new_cert
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
-    world.heal()
+    world.repair_pods()
     world.now_s += CLIENTS_FOLLOW_S
     world.members[NAMES[1]].loaded = None
     assert world.act(world.look()).act == Act.REPLACE
@@ -143,7 +143,7 @@ def test_the_old_ca_stays_until_a_container_that_starts_again_finds_the_new_cert
         world.load(name)
     assert world.act(world.look()).act is None
     world.resume(NAMES[1])
-    assert world.decide(world.look()).behind == {NAMES[1]: "shows another certificate"}
+    assert world.decide(world.look()).behind == {NAMES[1]: "presents another certificate"}
 
 
 def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
@@ -153,7 +153,7 @@ def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
     world.source = material(2, ends_s=2 * DAY_S)
     world.now_s = ends_s - had_s
     assert world.act(world.look()).act == Act.EXTEND
-    world.heal()
+    world.repair_pods()
     for name in silent:
         world.members[name].answers = False
     world.now_s = ends_s - left_s
@@ -172,7 +172,7 @@ def test_a_quorum_goes_on_without_a_silent_member_before_the_certificate_ends_an
     world = waiting_for(NAMES[1], had_s=had_s, left_s=ending_s)
     plan = world.decide(world.look())
     assert plan.act == Act.REPLACE
-    assert plan.behind == {NAMES[1]: "does not answer"}
+    assert plan.behind == {NAMES[1]: "does not respond"}
 
 
 def test_less_than_a_quorum_of_voters_does_not_go_on_however_little_is_left() -> None:
@@ -189,7 +189,7 @@ def test_clients_get_time_to_follow_before_a_certificate_of_another_ca_is_shown(
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
-    world.heal()
+    world.repair_pods()
     assert "clients" in world.decide(world.look()).waiting
     world.now_s += CLIENTS_FOLLOW_S
     assert world.decide(world.look()).act == Act.REPLACE
@@ -199,13 +199,13 @@ def test_the_old_ca_stays_while_one_member_shows_a_certificate_of_it() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
-    world.heal()
+    world.repair_pods()
     world.now_s += CLIENTS_FOLLOW_S
     assert world.act(world.look()).act == Act.REPLACE
     for name in NAMES[:2]:
         world.mount(name)
         world.load(name)
-    assert world.decide(world.look()).behind == {NAMES[2]: "shows another certificate"}
+    assert world.decide(world.look()).behind == {NAMES[2]: "presents another certificate"}
 
 
 def test_a_source_that_names_one_more_ca_has_it_trusted_and_one_less_has_it_dropped() -> None:
@@ -222,7 +222,7 @@ def test_a_source_that_changes_its_mind_is_followed_from_wherever_things_are() -
     for ca in (2, 3, 1):
         world.source = material(ca, leaf=ca)
         world.act(world.look())
-        world.heal()
+        world.repair_pods()
     assert settle(world)[-1] == Act.REDUCE
 
 
@@ -347,4 +347,4 @@ def _happen(world: TlsWorld, looks: list[Look], each: Happening) -> None:
         case "source":
             world.source = SOURCES[each.number]
         case "heal":
-            world.heal()
+            world.repair_pods()

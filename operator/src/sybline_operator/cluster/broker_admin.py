@@ -44,7 +44,7 @@ class AdminError(Exception):
     def __init__(self, call: str, error: BrokerError) -> None:
         super().__init__(f"{call}: {error.reason}: {error}")
         # After too many failed logins, members throttle an account without checking the password.
-        self.is_of_the_account = isinstance(error, LoginRefused) or "failed logins" in str(error)
+        self.is_auth_failure = isinstance(error, LoginRefused) or "failed logins" in str(error)
 
 
 class BrokerAdmin(Protocol):
@@ -75,7 +75,7 @@ class BrokerAdmin(Protocol):
 
     def take_messages(self, expected_version: int) -> None: ...
 
-    def hand_over(self, target: int) -> None: ...
+    def transfer_leadership(self, target: int) -> None: ...
 
     def close(self) -> None: ...
 
@@ -116,7 +116,7 @@ class GrpcAdmin:
         try:
             answer = self._call("ListMembers", admin_pb2.ListMembersRequest())
         except AdminError as error:
-            self.is_refused = error.is_of_the_account
+            self.is_refused = error.is_auth_failure
             return None
         seen = answer.membership
         return _membership(seen) if seen.confirmed else None
@@ -139,7 +139,7 @@ class GrpcAdmin:
         try:
             answer = self._call("MemberStatus", request, at=pod_address, timeout_s=limits.STATUS_TIMEOUT_S)
         except AdminError as error:
-            if error.is_of_the_account:
+            if error.is_auth_failure:
                 self.refused_at.add(pod_address)
             return None
         return _member_status(answer)
@@ -178,7 +178,7 @@ class GrpcAdmin:
         """Let a new cluster accept publishes with its current voters, or raise AdminError."""
         self._call("TakeMessages", admin_pb2.TakeMessagesRequest(expected_version=expected_version))
 
-    def hand_over(self, target: int) -> None:
+    def transfer_leadership(self, target: int) -> None:
         """Transfer leadership to a voter, or raise AdminError."""
         self._call(
             "TransferLeadership",

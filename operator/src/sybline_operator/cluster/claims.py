@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from sybline_operator.cluster.idempotent_apply import is_of_one_object
+from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
-from sybline_operator.manifests.common import is_going
+from sybline_operator.manifests.common import is_being_deleted
 from sybline_operator.names import Names
 from sybline_operator.planning.observation import ClaimSeen, Recorded
 
@@ -36,10 +36,12 @@ def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str,
             continue
         labels = body["metadata"].get("labels", {})
         claim = replace(
-            claim_seen(body), is_labelled=names.selector.items() <= labels.items(), deleting=is_going(body, there)
+            claim_seen(body),
+            is_labelled=names.selector.items() <= labels.items(),
+            deleting=is_being_deleted(body, there),
         )
         if claim.is_growable and claim.requested_bytes < wanted_bytes:
-            claim = replace(claim, refused=_ask_to_grow(api, names, claim, size))
+            claim = replace(claim, refused=_dry_run_expansion(api, names, claim, size))
         found[claim.name] = claim
     return found
 
@@ -75,7 +77,7 @@ def recorded(status: Mapping[str, Any]) -> dict[int, Recorded]:
     }
 
 
-def _ask_to_grow(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) -> str:
+def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) -> str:
     """Return why a claim may not grow, or "" if it may.
 
     A dry run asks the storage class, quotas and policies, and needs no permission to read storage classes.
@@ -83,7 +85,7 @@ def _ask_to_grow(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) 
     try:
         api.patch("v1", "PersistentVolumeClaim", names.namespace, claim.name, growth(claim.uid, size), dry_run=True)
     except ApiError as error:
-        if not is_of_one_object(error):  # The failure says nothing about this claim.
+        if not is_object_error(error):  # The failure says nothing about this claim.
             raise
         return str(error)
     return ""

@@ -3,24 +3,24 @@
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_of_one_object
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests import console
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.status import Fact
+from sybline_operator.status import Condition
 
 CONDITION: Final = "Console"
 
 
-def keep_console(api: KubernetesApi, wanted: Wanted) -> Fact:
+def reconcile_console(api: KubernetesApi, wanted: Wanted) -> Condition:
     """Create or delete the objects as the spec says, and return the condition.
 
     Raises:
         ApiError: the API server does not respond. A rejection becomes the condition.
     """
     asked, name = wanted.spec.console, wanted.names.console
-    not_asked = Fact(CONDITION, False, "NotAsked", "spec.console.enabled is false")
+    not_asked = Condition(CONDITION, False, "NotAsked", "spec.console.enabled is false")
     try:
         if asked.enabled:
             apply_if_changed(api, wanted.names, console.service(wanted))
@@ -35,7 +35,7 @@ def keep_console(api: KubernetesApi, wanted: Wanted) -> Fact:
     except ApiError as error:
         if not asked.enabled and error.status == HTTPStatus.FORBIDDEN:
             return not_asked  # An operator that may not manage Deployments has created none.
-        if not is_of_one_object(error):
+        if not is_object_error(error):
             raise
-        return Fact(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
-    return Fact(CONDITION, True, "ConsoleApplied") if asked.enabled else not_asked
+        return Condition(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
+    return Condition(CONDITION, True, "ConsoleApplied") if asked.enabled else not_asked

@@ -11,7 +11,7 @@ from sybline_operator.names import INSTANCE_LABEL, Names
 
 # Hash of the applied object. It detects fields that were removed from the desired state.
 HASH_ANNOTATION: Final = "sybline.io/intent"
-_RIVALS: Final = {"maxUnavailable"}  # Fields that are mutually exclusive with ours.
+_CONFLICTING_FIELDS: Final = {"maxUnavailable"}  # Fields that are mutually exclusive with ours.
 # These are compared exactly, because one additional label may select nothing.
 _EXACT: Final = {"selector", "matchLabels", "podSelector", "namespaceSelector"}
 # These codes do not reject the object itself: NOT_FOUND means that it is gone, and CONFLICT is a race.
@@ -28,7 +28,7 @@ def is_refusal(error: ApiError) -> bool:
     return 400 <= error.status < 500 and error.status not in _NO_REFUSAL
 
 
-def is_of_one_object(error: ApiError) -> bool:
+def is_object_error(error: ApiError) -> bool:
     """Return whether the error concerns only this object: it is rejected, or a webhook for it is down.
 
     If a webhook is down, the object may still have been written. If the API server itself fails, reads fail, too.
@@ -45,7 +45,7 @@ def refusal(write: Callable[[], object]) -> ApiError | None:
     try:
         write()
     except ApiError as error:
-        if not is_of_one_object(error):
+        if not is_object_error(error):
             raise
         return error
     return None
@@ -75,7 +75,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
         if found is None or error.status != HTTPStatus.UNPROCESSABLE_ENTITY or "spec" not in body:
             raise
         # An apply keeps other managers' fields, so the object may be invalid only in combination with them.
-        rivals = dict.fromkeys(_RIVALS & found["spec"].keys())
+        rivals = dict.fromkeys(_CONFLICTING_FIELDS & found["spec"].keys())
         key = (body["apiVersion"], body["kind"], about["namespace"], about["name"])
         api.patch(*key, {"spec": {**rivals, **body["spec"]}})
         api.apply(whole)

@@ -24,7 +24,7 @@ _APPLY: Final = "application/apply-patch+yaml"  # JSON is YAML
 _STRICTLY: Final = {"fieldValidation": "Strict"}
 # The API server gets this share of our timeout. It then reports a hanging webhook, which would otherwise look like an
 # outage of the API server itself.
-_ANSWER_WITHIN: Final = 0.8
+_SERVER_TIMEOUT_SHARE: Final = 0.8
 # Our port, the time and the remaining timeout differ in every message. They are removed so that the status is stable.
 _VARYING: Final = re.compile(r"(?<=:)\d+(?=->)|: current time .*|(?<=timeout=)\w+")
 
@@ -65,15 +65,15 @@ class KubernetesApi:
         api_client: client.ApiClient,
         *,
         before_write: Callable[[], None] = lambda: None,
-        on_answer: Callable[[str, int], None] = lambda _verb, _status: None,
+        on_response: Callable[[str, int], None] = lambda _verb, _status: None,
         timeout_s: float = limits.API_TIMEOUT_S,
     ) -> None:
         """`before_write` may veto a write by raising. `on_response` gets the verb and status of each request."""
         self._client = api_client
         self._before_write = before_write
-        self._on_answer = on_answer
+        self._on_answer = on_response
         self._timeout_s = timeout_s
-        self._answer_within = f"{timeout_s * 1_000 * _ANSWER_WITHIN:.0f}ms"
+        self._server_timeout = f"{timeout_s * 1_000 * _SERVER_TIMEOUT_SHARE:.0f}ms"
         self.writes = 0  # Counts mutating requests, and stays constant while the cluster is idle.
 
     # --- reads ---
@@ -216,7 +216,7 @@ class KubernetesApi:
             method, url, headers, sent, _ = self._client.param_serialize(
                 _METHODS[verb],
                 path,
-                query_params=[*(query or {}).items(), ("timeout", self._answer_within)],
+                query_params=[*(query or {}).items(), ("timeout", self._server_timeout)],
                 header_params={"Accept": _JSON, "Content-Type": content},
                 body=body,
                 auth_settings=["BearerToken"],

@@ -18,12 +18,12 @@ from sybline.util.text import trim
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import BrokerAdmin, Credentials
 from sybline_operator.cluster.claims import read_claims, recorded
-from sybline_operator.cluster.idempotent_apply import is_of_one_object
+from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_more, lasted_s, seconds_between
-from sybline_operator.manifests.common import is_going, is_ours
+from sybline_operator.manifests.common import is_being_deleted, is_ours
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
 from sybline_operator.manifests.network import is_open, outside_address
@@ -44,7 +44,7 @@ from sybline_operator.resource.pod_rules import BROKER
 
 AdminFactory = Callable[[Sequence[str], Credentials], BrokerAdmin | None]
 _SLOW_REASONS: Final = {"ContainerCreating", "PodInitializing", ""}  # normal reasons during a start
-GATE_SHUT: Final = "ReadinessGatesNotReady"  # The kubelet's reason for a closed readiness gate.
+GATE_CLOSED: Final = "ReadinessGatesNotReady"  # The kubelet's reason for a closed readiness gate.
 _NO_IMAGE: Final = {"ErrImagePull", "ImagePullBackOff"}  # Kubernetes alternates between them
 # The message of the API server if only a quota on the number of StatefulSets rejects one more.
 _QUOTA: Final = re.compile(
@@ -67,14 +67,14 @@ def observe(
     """
     namespace = names.namespace
     owner_uid, status = resource["metadata"]["uid"], resource.get("status", {})
-    founded_uid = int(status.get("clusterUid") or 0)
+    bootstrapped_uid = int(status.get("clusterUid") or 0)
     seed = api.get("v1", "ConfigMap", namespace, names.seed_config_map)
     workload = api.get("apps/v1", "StatefulSet", namespace, names.stateful_set)
-    in_the_way = ""
+    foreign_object = ""
     if workload is not None and not is_ours(workload, names):
-        workload, in_the_way = None, f"StatefulSet {names.stateful_set}"
+        workload, foreign_object = None, f"StatefulSet {names.stateful_set}"
     if seed is not None and not is_ours(seed, names):
-        in_the_way = in_the_way if founded_uid else f"ConfigMap {names.seed_config_map}"
+        foreign_object = foreign_object if bootstrapped_uid else f"ConfigMap {names.seed_config_map}"
         seed = None
     workload_uid = "" if workload is None else workload["metadata"]["uid"]
     there = {KIND: owner_uid, "StatefulSet": workload_uid}
@@ -85,7 +85,7 @@ def observe(
     try:
         found = _workload(workload, owner_uid)
         if workload is not None and found is not None and is_more(storage_size, found.storage_size):
-            found = replace(found, refused=_ask_to_make_anew(api, workload))
+            found = replace(found, refused=_dry_run_recreation(api, workload))
         service = _client_service(api, names)
         seen = Observed(names, found, pods)
         seen = replace(
@@ -97,8 +97,8 @@ def observe(
             settings_file=_settings_file(api, names),
             has_seed=seed is not None,
             locked_out=_locked_out(names, credentials, admin) if targets else "",
-            in_the_way=in_the_way,
-            founded_uid=founded_uid,
+            foreign_object=foreign_object,
+            bootstrapped_uid=bootstrapped_uid,
             outside_address=None if service is None else outside_address(service),
             is_open=service is not None and is_open(service),
             was_open=was_open(status),
@@ -147,13 +147,13 @@ def _workload(found: Json | None, owner_uid: str) -> WorkloadSeen | None:
         uid=found["metadata"]["uid"],
         generation=found["metadata"]["generation"],
         left=found["metadata"].get("annotations", {}).get(LEFT_ANNOTATION, ""),
-        deleting=is_going(found, {KIND: owner_uid}),
+        deleting=is_being_deleted(found, {KIND: owner_uid}),
         made_of=template["metadata"].get("annotations", {}).get(MADE_OF_ANNOTATION, ""),
-        is_followed=found.get("status", {}).get("observedGeneration") == found["metadata"]["generation"],
+        is_generation_observed=found.get("status", {}).get("observedGeneration") == found["metadata"]["generation"],
     )
 
 
-def _ask_to_make_anew(api: KubernetesApi, found: Json) -> str:
+def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
     """Return why the StatefulSet could not be recreated after deletion, such as a newer policy, or "" if it could.
 
     A dry run asks all quotas and policies, although a StatefulSet with this name exists.
@@ -163,7 +163,7 @@ def _ask_to_make_anew(api: KubernetesApi, found: Json) -> str:
     try:
         api.create({**found, "metadata": about}, dry_run=True)
     except ApiError as error:
-        if not is_of_one_object(error):  # The failure says nothing about this object.
+        if not is_object_error(error):  # The failure says nothing about this object.
             raise
         full = _QUOTA.search(str(error))  # The deletion frees one slot of the quota.
         return "" if full and int(full["used"]) <= int(full["limit"]) else str(error)
@@ -209,14 +209,14 @@ def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
     is_ending = "deletionTimestamp" in pod["metadata"]
     # A kubelet clears both conditions together, except for a closed readiness gate, such as that of a load balancer. If
     # only Ready is cleared, the node controller did it, because the node does not respond.
-    is_gated = readiness.get("reason") == GATE_SHUT
+    is_gated = readiness.get("reason") == GATE_CLOSED
     are_containers_ready = conditions.get("ContainersReady", {}).get("status") == "True"
     is_lost = not is_ready and are_containers_ready and not is_gated
-    unready_s, trouble = _unready_s(pod, now), _trouble(status, container) or _side_trouble(status)
+    unready_s, trouble = _unready_s(pod, now), _trouble(status, container) or _sidecar_trouble(status)
     if NO_DISK_YET in trouble and unready_s < limits.DISK_S:
         trouble = ""
     if is_lost:
-        trouble = f"{node} does not answer"
+        trouble = f"{node} does not respond"
     elif is_gated:
         trouble = trouble or str(readiness.get("message", ""))
     return PodSeen(
@@ -273,18 +273,18 @@ def _trouble(status: Json, container: Json) -> str:
         return f"ImagePullBackOff: {container.get('image', '')}"
     if reason == "CrashLoopBackOff":
         code = (container.get("lastState", {}).get("terminated") or {}).get("exitCode")
-        return f"CrashLoopBackOff: ended with status {code}"
+        return f"CrashLoopBackOff: exited with status {code}"
     if reason not in _SLOW_REASONS:
         return f"{reason}: {waiting.get('message', '')}".rstrip(": ")
     ended = state.get("terminated", {})
     if ended and ended.get("exitCode"):
-        return f"ended with status {ended['exitCode']}"
+        return f"exited with status {ended['exitCode']}"
     if "running" in state and not container.get("ready"):
-        return _short_life(container.get("lastState", {}).get("terminated") or {})
+        return _recent_crash(container.get("lastState", {}).get("terminated") or {})
     return ""
 
 
-def _side_trouble(status: Json) -> str:
+def _sidecar_trouble(status: Json) -> str:
     """Return the problem of a sidecar, which keeps the pod unready."""
     for container in status.get("containerStatuses", ()):
         trouble = _trouble({}, container) if container["name"] != BROKER else ""
@@ -293,14 +293,14 @@ def _side_trouble(status: Json) -> str:
     return ""
 
 
-def _short_life(ended: Json) -> str:
+def _recent_crash(ended: Json) -> str:
     """Report a running container whose previous run failed quickly, because it may be in a crash loop."""
     if not ended.get("exitCode") or not ended.get("startedAt"):
         return ""
     lived = datetime.fromisoformat(ended["finishedAt"]) - datetime.fromisoformat(ended["startedAt"])
     if lived.total_seconds() > limits.SHORT_LIFE_S:
         return ""
-    return f"ended soon after its start with status {ended['exitCode']}, and was started again"
+    return f"exited soon after its start with status {ended['exitCode']}, and was started again"
 
 
 def _targets(pods: tuple[PodSeen, ...]) -> list[str]:
@@ -333,7 +333,7 @@ def _locked_out(names: Names, credentials: Credentials | None, admin: BrokerAdmi
     if admin is None or not admin.is_refused:
         return ""
     return (
-        f"members refuse the username and password in the Secret {names.admin_secret}: write the username and "
+        f"members reject the username and password in the Secret {names.admin_secret}: write the username and "
         "password of an administrator of the broker into it"
     )
 
@@ -369,6 +369,6 @@ def _statuses(admin: BrokerAdmin, pods: Iterable[PodSeen], away: Collection[str]
         return status
 
     asked = [pod for pod in pods if pod.running and pod.ip]
-    with ThreadPoolExecutor(limits.ASKED_AT_ONCE_MAX, thread_name_prefix="status") as threads:
+    with ThreadPoolExecutor(limits.CONCURRENT_CALLS_MAX, thread_name_prefix="status") as threads:
         found = list(threads.map(ask, asked))
     return {pod.name: status for pod, status in zip(asked, found, strict=True) if status is not None}

@@ -3,17 +3,17 @@
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_of_one_object
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
 from sybline_operator.planning.reasons import Refusal
-from sybline_operator.status import Fact
+from sybline_operator.status import Condition
 
 CONDITION: Final = "Monitored"
 
 
-def keep_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Fact:
+def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Condition:
     """Create or delete the PodMonitor as the spec says, and return the condition.
 
     Raises:
@@ -22,12 +22,12 @@ def keep_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Fact:
     try:
         if not wanted.spec.monitoring.pod_monitor:
             delete_ours(api, wanted, API_VERSION, KIND, wanted.names.pod_monitor)
-            return Fact(CONDITION, False, "NotAsked", "spec.monitoring.podMonitor is false")
+            return Condition(CONDITION, False, "NotAsked", "spec.monitoring.podMonitor is false")
         apply_if_changed(api, wanted.names, pod_monitor(wanted))
     except ApiError as error:
-        if error.status != HTTPStatus.NOT_FOUND and not is_of_one_object(error):
+        if error.status != HTTPStatus.NOT_FOUND and not is_object_error(error):
             raise
-        missing = "there is no resource definition podmonitors.monitoring.coreos.com"
+        missing = "there is no CRD podmonitors.monitoring.coreos.com"
         why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)
-        return Fact(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
-    return Fact(CONDITION, True, "PodMonitorApplied")
+        return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
+    return Condition(CONDITION, True, "PodMonitorApplied")

@@ -13,11 +13,11 @@ from sybline_operator.kubernetes_values import lasted_s
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import Names
-from sybline_operator.planning.observation import RecoveryRecord, RecoverySeen, Victim
+from sybline_operator.planning.observation import FenceTarget, RecoveryRecord, RecoverySeen
 from sybline_operator.planning.recovery import COMPLETED
 
 RECORD_KEY: Final = "record"
-TAKEN_BACK_KEY: Final = "takenBack"
+CANCELLED_KEY: Final = "takenBack"
 
 
 def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> RecoverySeen:
@@ -29,16 +29,16 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> R
         ApiError: the API server does not respond.
     """
     found = api.get("v1", "ConfigMap", names.namespace, names.recovery_config_map)
-    told = status.get("recovery", {})
+    reported = status.get("recovery", {})
     data: Json = (found or {}).get("data") or {}
-    record, taken_back = _read(data.get(RECORD_KEY, "")), data.get(TAKEN_BACK_KEY, "")
+    record, cancelled_request = _read(data.get(RECORD_KEY, "")), data.get(CANCELLED_KEY, "")
     return RecoverySeen(
         record=record,
         is_ordered=ORDER_KEY in data,
-        is_unreadable=found is not None and record is None and not taken_back,
-        taken_back=taken_back,
+        is_unreadable=found is not None and record is None and not cancelled_request,
+        cancelled_request=cancelled_request,
         without_quorum_s=lasted_s(status, "QuorumHealthy", "False", now),
-        completed=told.get("request", "") if told.get("phase") == COMPLETED else "",
+        completed=reported.get("request", "") if reported.get("phase") == COMPLETED else "",
     )
 
 
@@ -67,9 +67,9 @@ def order_patch(record: RecoveryRecord) -> Json:
     return {"data": {ORDER_KEY: json.dumps(order)}}
 
 
-def taken_back_patch(request: str) -> Json:
+def cancel_patch(request: str) -> Json:
     """Return the patch that removes a cancelled recovery and keeps its request."""
-    return {"data": {RECORD_KEY: None, ORDER_KEY: None, TAKEN_BACK_KEY: request}}
+    return {"data": {RECORD_KEY: None, ORDER_KEY: None, CANCELLED_KEY: request}}
 
 
 _FIELDS: Final = (
@@ -89,7 +89,7 @@ def _read(text: str) -> RecoveryRecord | None:
     """Return the record, or None if it is missing or not valid."""
     try:
         fields = json.loads(text)
-        fence = tuple(Victim(**victim) for victim in fields.pop("fence"))
+        fence = tuple(FenceTarget(**victim) for victim in fields.pop("fence"))
         return RecoveryRecord(fence=fence, **fields)
     except (ValueError, TypeError, AttributeError, KeyError):
         return None

@@ -63,7 +63,7 @@ def is_ours(found: Json, names: Names) -> bool:
     return names.labels.items() <= about.get("labels", {}).items() or (KIND, names.cluster) in owners
 
 
-def is_going(found: Json, there: Mapping[str, str]) -> bool:
+def is_being_deleted(found: Json, there: Mapping[str, str]) -> bool:
     """Return whether an object is being deleted, or will be garbage-collected because its owners are gone.
 
     `there` maps each kind of possible owner to its current uid. A recreated owner has a different uid.

@@ -98,7 +98,7 @@ def network_policy(wanted: Wanted) -> Json:
     """Return the NetworkPolicy, which admits members, the operator, and the peers that the spec allows."""
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
-    beside = _ports_beside_the_broker(wanted)
+    beside = _sidecar_ports(wanted)
     return {
         "apiVersion": POLICY[0],
         "kind": POLICY[1],
@@ -117,7 +117,7 @@ def network_policy(wanted: Wanted) -> Json:
     }
 
 
-def _ports_beside_the_broker(wanted: Wanted) -> list[Json]:
+def _sidecar_ports(wanted: Wanted) -> list[Json]:
     """Return the ports that sidecars declare, because a declared port is meant to be reached."""
     return [
         {"protocol": port.get("protocol", "TCP"), "port": port["containerPort"]}

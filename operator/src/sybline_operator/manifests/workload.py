@@ -168,7 +168,7 @@ def _pod(wanted: Wanted) -> Json:
         ],
     }
     optional = {
-        "affinity": scheduling.affinity or (_apart(wanted) if spread is None else {}),
+        "affinity": scheduling.affinity or (_anti_affinity(wanted) if spread is None else {}),
         "tolerations": scheduling.tolerations,
         "nodeSelector": scheduling.node_selector,
         "priorityClassName": scheduling.priority_class_name,
@@ -192,7 +192,7 @@ def _spread(wanted: Wanted) -> list[Json]:
     ]
 
 
-def _apart(wanted: Wanted) -> Json:
+def _anti_affinity(wanted: Wanted) -> Json:
     """Return the preference for different nodes a second time, as an affinity.
 
     The scheduler ignores nodes that lack the label of any spread constraint. Many clusters have no zones, so it would

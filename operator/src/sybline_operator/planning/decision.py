@@ -16,8 +16,8 @@ class Goal:
     paused: bool = False
     spec_refused: str = ""  # Why the spec is invalid; the cluster is then only observed.
     may_restart: bool = True  # The policy, an approval or a window allows a restart.
-    may_mend: bool = True  # Pods that cannot run may be replaced regardless.
-    changes_place: bool = True  # the new template may change which nodes can run the pods
+    may_repair: bool = True  # Pods that cannot run may be replaced regardless.
+    affects_scheduling: bool = True  # the new template may change which nodes can run the pods
     restart_why: str = "its template changed"
     made_of: str = ""  # annotation of the template
     storage_size: str = "10Gi"  # of each disk

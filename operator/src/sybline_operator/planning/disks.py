@@ -20,7 +20,7 @@ from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None:
     """Return the next step towards the size, or None if there is none now."""
     small = _smaller(size, seen)
-    if hindrance(size, seen):
+    if expansion_blocker(size, seen):
         return None  # grow all disks or none
     if small:
         return ExpandClaim(small[0].name, small[0].uid, size)
@@ -30,7 +30,7 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
     return ReplaceWorkload(workload.uid, size)
 
 
-def hindrance(size: str, seen: Observed) -> str:
+def expansion_blocker(size: str, seen: Observed) -> str:
     """Return why the volumes cannot be expanded, or "" if nothing prevents it."""
     small = _smaller(size, seen)
     refused = [claim for claim in small if claim.refused]
@@ -100,4 +100,4 @@ def _is_of_a_member(claim: ClaimSeen, seen: Observed) -> bool:
     """
     ordinal = seen.names.ordinal_of_claim(claim.name)
     has_pod = seen.workload is not None and ordinal is not None and ordinal < seen.workload.replicas
-    return claim.is_labelled or (has_pod and bool(seen.founded_uid))
+    return claim.is_labelled or (has_pod and bool(seen.bootstrapped_uid))

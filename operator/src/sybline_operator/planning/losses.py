@@ -44,12 +44,12 @@ def promised(members: int) -> int:
 def tolerance(seen: Observed) -> Tolerance:
     """Return what the cluster tolerates now. Only healthy voters and disks that are not being deleted count."""
     fit = [voter for voter in seen.voters if voter.is_fit]
-    lasting = sum(not seen.is_claim_going(voter.name) for voter in fit)
+    lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
     return Tolerance(_nodes(fit, needed, seen), max(0, lasting - needed))
 
 
-def tolerated_by_place(seen: Observed) -> int:
+def tolerated_by_placement(seen: Observed) -> int:
     """Return how many nodes the cluster could lose if all voters were healthy. Voters on the same node reduce it."""
     return _nodes(seen.voters, majority(len(seen.voters)), seen)
 
@@ -98,8 +98,8 @@ def was_open(status: Json) -> bool:
 
     Operators before this rule let clients connect from the beginning, and wrote no such reason.
     """
-    told = next((each for each in status.get("conditions", ()) if each["type"] == "Available"), None)
-    return bool(status.get("clusterUid")) and told is not None and told["reason"] != TOO_FEW_VOTERS
+    reported = next((each for each in status.get("conditions", ()) if each["type"] == "Available"), None)
+    return bool(status.get("clusterUid")) and reported is not None and reported["reason"] != TOO_FEW_VOTERS
 
 
 def pods_needed(replicas: int, seen: Observed) -> int | None:
@@ -125,7 +125,7 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
         return None
     if len(membership.members) == replicas == 2:
         return 1  # two members never tolerate a loss, so a drain that waited for that would never end
-    pods = sum(member.voter or seen.may_still_come(member) for member in seen.own_members)
+    pods = sum(member.voter or seen.may_still_join(member) for member in seen.own_members)
     pods += _ready_without_member(membership, seen)
     if not membership.committed:
         return pods

@@ -19,17 +19,17 @@ def await_secrets(plan: Plan, missing: Sequence[str], seen: Observed, *, has_cer
     `has_certificate`: the Secret that pods mount for TLS exists, or is not needed. Until the first certificate exists,
     the condition TLSReady says why it is missing.
     """
-    founds = not seen.claims and isinstance(plan.step, PermitFounding | SetReplicas)
+    bootstraps = not seen.claims and isinstance(plan.step, PermitFounding | SetReplicas)
     # Before the bootstrap no member is ready, and a pod may have to terminate so that its disk can be deleted.
-    restarts = bool(seen.founded_uid) and isinstance(plan.step, RestartPod | WriteTemplate | BeginRecovery)
-    if missing and (founds or restarts):
+    restarts = bool(seen.bootstrapped_uid) and isinstance(plan.step, RestartPod | WriteTemplate | BeginRecovery)
+    if missing and (bootstraps or restarts):
         return Plan(waiting="; ".join(missing), refusal=Refusal.SPEC_REFUSED)
     if isinstance(plan.step, PermitFounding | SetReplicas) and not has_certificate:
         return Plan(waiting="members need a certificate before they start")
     return plan
 
 
-def tell_lost_secret(name: str, seen: Observed) -> str:
+def describe_lost_secret(name: str, seen: Observed) -> str:
     """Return the advice about a generated Secret that was deleted while members may use it."""
     text = (
         f"the Secret {name} is missing, and a new one would not match the members: restore it from a backup "

@@ -50,7 +50,7 @@ class WorkloadSeen:
     left: str = ""  # The annotation that records the operator's last write.
     deleting: bool = False  # Also true if its owner is gone and it awaits garbage collection.
     made_of: str = ""  # The made-of annotation of the template.
-    is_followed: bool = True  # Its controller has observed this generation.
+    is_generation_observed: bool = True  # Its controller has observed this generation.
     storage_class: str | None = None  # The class in the claim template; None means the default class.
     refused: str = ""  # Why it could not be recreated, if expansion needs that.
 
@@ -192,7 +192,7 @@ class StopVerdict:
 
 
 @dataclass(frozen=True, slots=True)
-class Victim:
+class FenceTarget:
     """A pod and claim to fence before the survivor continues alone. A uid is empty if the object is missing."""
 
     pod: str
@@ -213,7 +213,7 @@ class RecoveryRecord:
     cluster_uid: int
     last_term: int
     last_index: int
-    fence: tuple[Victim, ...]
+    fence: tuple[FenceTarget, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,7 +225,7 @@ class RecoverySeen:
     is_unreadable: bool = False  # the ConfigMap exists and is not a record
     without_quorum_s: float = 0.0  # How long QuorumHealthy has been False.
     completed: str = ""  # The last request that was completed.
-    taken_back: str = ""  # a cancelled request; the user must make it again
+    cancelled_request: str = ""  # a cancelled request; the user must make it again
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,8 +247,8 @@ class Observed:
     settings_file: str = ""  # the members' configuration file, as the API server has it
     has_seed: bool = False  # The seed ConfigMap exists, which permits the bootstrap.
     locked_out: str = ""  # Why the operator cannot log in; members may still be serving.
-    in_the_way: str = ""  # A foreign object that has the name of one of ours.
-    founded_uid: int = 0  # The value of status.clusterUid; 0 before the bootstrap.
+    foreign_object: str = ""  # A foreign object that has the name of one of ours.
+    bootstrapped_uid: int = 0  # The value of status.clusterUid; 0 before the bootstrap.
     outside_address: str | None = None  # for clients outside Kubernetes
     is_open: bool = True  # The client Service selects the members.
     was_open: bool = True  # The status says that it was open before, so it is never closed again.
@@ -304,19 +304,19 @@ class Observed:
             return False
         return claim.uid != known.claim_uid
 
-    def may_still_come(self, learner: MemberSeen) -> bool:
+    def may_still_join(self, learner: MemberSeen) -> bool:
         """Return whether a learner responds, or its pod may still be starting."""
         pod = self.pod_named(learner.name)
         return learner.healthy or (pod is not None and not pod.is_lost and pod.unready_s < limits.STUCK_S)
 
-    def is_claim_going(self, pod: str) -> bool:
+    def is_claim_deleting(self, pod: str) -> bool:
         """Return whether the claim of a pod was deleted. The disk is deleted when the pod ends."""
         claim = self.claims.get(self.names.claim_of(pod))
         return claim is not None and claim.deleting
 
     def would_lose_the_quorum_with(self, pod: str) -> bool:
         """Return whether terminating a pod would delete a disk that the cluster needs."""
-        return self.is_claim_going(pod) and self.needs_disk_of(pod)
+        return self.is_claim_deleting(pod) and self.needs_disk_of(pod)
 
     def needs_disk_of(self, pod: str) -> bool:
         """Return whether the cluster cannot do without the disk of a pod.
@@ -325,7 +325,7 @@ class Observed:
         """
         if self.membership is None:
             # The voters are not known, and the record may be lost although the disks exist.
-            if self.founded_uid:
+            if self.bootstrapped_uid:
                 return True
             if pod in self.statuses:
                 return not self.is_new(pod)

@@ -11,19 +11,19 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.planning import disks, recovery
+from sybline_operator.planning.bootstrap import next_bootstrap_step
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.founding import next_founding
 from sybline_operator.planning.losses import may_take_clients
-from sybline_operator.planning.mending import heal
 from sybline_operator.planning.observation import IdentitySeen, MemberSeen, MembershipSeen, Observed
 from sybline_operator.planning.reasons import Refusal
+from sybline_operator.planning.repair import repair_pods
 from sybline_operator.planning.rolling import (
     announce_restart,
     await_pods,
-    hand_over,
     record_template,
     renew_learner,
     roll,
+    transfer_leadership,
     waits_for_pod,
 )
 from sybline_operator.planning.steps import (
@@ -48,21 +48,24 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
         return Plan(waiting="paused by spec.paused")
     if goal.spec_refused:
         return Plan(waiting=goal.spec_refused, refusal=Refusal.SPEC_REFUSED)
-    if seen.in_the_way:
-        text = f"the {seen.in_the_way} exists already and belongs to another owner"
+    if seen.foreign_object:
+        text = f"the {seen.foreign_object} exists already and belongs to another owner"
         return Plan(waiting=text, refusal=Refusal.FOREIGN_OBJECT)
     early = (
-        recovery.next_step(goal.recovery, seen) or next_founding(goal, seen) or heal(goal, seen) or _expand(goal, seen)
+        recovery.next_step(goal.recovery, seen)
+        or next_bootstrap_step(goal, seen)
+        or repair_pods(goal, seen)
+        or _expand(goal, seen)
     )
     if early is not None:
         return early
     membership = seen.membership
     if membership is None:
         return _without_quorum(seen)
-    if seen.founded_uid and membership.cluster_uid != seen.founded_uid:
+    if seen.bootstrapped_uid and membership.cluster_uid != seen.bootstrapped_uid:
         return _refuse_cluster(seen, membership)
     if not membership.committed:
-        return Plan(waiting="a membership change is under way")
+        return Plan(waiting="a membership change is in progress")
     for rule in _RULES:
         plan = rule(goal, seen, membership)
         if plan is not None:
@@ -75,7 +78,7 @@ def _without_quorum(seen: Observed) -> Plan:
     if seen.locked_out:
         return Plan(waiting=seen.locked_out, refusal=Refusal.LOGIN_REFUSED)
     if seen.recovery.record is not None:
-        text = f"{seen.recovery.record.pod} starts, to go on alone"
+        text = f"{seen.recovery.record.pod} starts, to continue alone"
         if not seen.recovery.is_ordered:
             text += (
                 "; to cancel the recovery, remove the annotation, then delete the ConfigMap "
@@ -85,7 +88,7 @@ def _without_quorum(seen: Observed) -> Plan:
     loss = recovery.assess(seen)
     refusal = Refusal.NO_QUORUM if _lacks_quorum_for_long(seen) else None
     if loss is None:
-        return Plan(waiting="no leader that a quorum confirms answers", refusal=refusal)
+        return Plan(waiting="no leader with a quorum responds", refusal=refusal)
     return Plan(waiting=loss.text, refusal=Refusal.QUORUM_LOST if loss.is_offered else refusal)
 
 
@@ -103,8 +106,8 @@ def _lacks_quorum_for_long(seen: Observed) -> bool:
 
 def _refuse_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
     text = (
-        f"the members that answer belong to cluster {membership.cluster_uid}, and not to {seen.founded_uid}, which "
-        "was founded here: find out why; if they were recovered by hand, empty status.clusterUid"
+        f"the members that respond belong to cluster {membership.cluster_uid}, not to {seen.bootstrapped_uid}, which "
+        "was bootstrapped here: find out why; if they were recovered by hand, empty status.clusterUid"
     )
     return Plan(waiting=text, refusal=Refusal.FOREIGN_CLUSTER)
 
@@ -119,7 +122,7 @@ def _expand(goal: Goal, seen: Observed) -> Plan | None:
 
 
 def _hindered(goal: Goal, seen: Observed) -> Plan | None:
-    text = disks.hindrance(goal.storage_size, seen)
+    text = disks.expansion_blocker(goal.storage_size, seen)
     return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_GROW) if text else None
 
 
@@ -130,7 +133,7 @@ def _await_expansion(goal: Goal, seen: Observed, membership: MembershipSeen) -> 
 
 
 # --- members ---
-def _mend_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _repair_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Restore the address of a member that was changed by hand, because the other members connect to that address."""
     taken = {member.address for member in membership.members}
     for member in seen.own_members:
@@ -207,7 +210,7 @@ def _promote(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | N
         joins = _grow(goal, seen, membership)
         if joins is not None and joins.refusal is None:
             return joins
-    learners = [each for each in learners if seen.may_still_come(each)]
+    learners = [each for each in learners if seen.may_still_join(each)]
     if not learners:
         return None
     if len(membership.voters) == 1 and goal.replicas > 2:
@@ -235,7 +238,7 @@ def _learners(goal: Goal, seen: Observed) -> list[MemberSeen]:
 
 
 def _await_learner(learner: MemberSeen, seen: Observed) -> Plan:
-    text = f"{learner.name} must catch up, but the leader does not hear it"
+    text = f"{learner.name} must catch up, but the leader cannot reach it"
     return waits_for_pod(text, seen.pod_named(learner.name))
 
 
@@ -304,7 +307,7 @@ def _remove(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
     if not member.voter:
         return Plan(step)
     if member.leads:
-        return hand_over(member, membership, f"{member.name} will leave")
+        return transfer_leadership(member, membership, f"{member.name} will leave")
     rest = [other for other in membership.voters if other.id != member.id]
     unfit = [other.name for other in rest if not other.is_fit]
     if 2 * len(unfit) >= len(rest):  # the broker would reject it, too
@@ -340,7 +343,7 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
         elif found is not None:
             return Plan(AddMember(name, membership.version))
         else:
-            plan = _await_newcomer(name, seen)
+            plan = _await_new_pod(name, seen)
         if plan.refusal is None:
             return plan
         refused = refused or plan
@@ -363,13 +366,13 @@ def _refuse_disk_of(owner: MemberSeen, name: str, seen: Observed) -> Plan:
     return Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
 
 
-def _await_newcomer(name: str, seen: Observed) -> Plan:
+def _await_new_pod(name: str, seen: Observed) -> Plan:
     """Wait for a pod that is to join. If it takes too long, say where the reason can be found."""
     pod, workload = seen.pod_named(name), seen.workload
     assert workload is not None
     if pod is not None and (pod.trouble or pod.stuck_s < limits.START_S):
         return waits_for_pod(f"{name} starts", pod)
-    if pod is None and not workload.is_followed:
+    if pod is None and not workload.is_generation_observed:
         return Plan(waiting=f"{name} starts")
     # The controller creates all pods at once, so a missing pod was rejected, for example by a quota.
     what = f"StatefulSet {seen.names.stateful_set}" if pod is None else f"Pod {name}"
@@ -402,7 +405,7 @@ def _shrink_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
 
 _RULES: tuple[_Rule, ...] = (
     _take_messages,
-    _mend_addresses,
+    _repair_addresses,
     _replace_lost_disks,
     _promote,
     _refill,

@@ -13,7 +13,13 @@ from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
-from sybline_operator.planning.observation import ConfiguredSeen, MemberStatusSeen, Observed, RecoveryRecord, Victim
+from sybline_operator.planning.observation import (
+    ConfiguredSeen,
+    FenceTarget,
+    MemberStatusSeen,
+    Observed,
+    RecoveryRecord,
+)
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import (
     BeginRecovery,
@@ -66,7 +72,7 @@ class Loss:
 # --- assessment ---
 def assess(seen: Observed) -> Loss | None:
     """Return the loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
-    if seen.has_leader or not (seen.founded_uid or known_uids(seen)):
+    if seen.has_leader or not (seen.bootstrapped_uid or known_uids(seen)):
         return None
     survivors = _survivors(seen)
     if not survivors:
@@ -74,10 +80,10 @@ def assess(seen: Observed) -> Loss | None:
     voters = tuple(member for member in survivors[0].status.configured if member.voter)
     ids = {survivor.status.id for survivor in survivors}
     absent = tuple(member for member in voters if member.id not in ids)
-    prospect = _prospect(survivors, len(voters), absent, seen) or _tell_doomed(survivors[0].pod, seen)
+    prospect = _quorum_outlook(survivors, len(voters), absent, seen) or _warn_of_last_disk(survivors[0].pod, seen)
     is_offered = not prospect and seen.recovery.without_quorum_s >= limits.RECOVERY_OFFERED_AFTER_S
     if is_offered:
-        prospect = f"to go on with {survivors[0].pod} alone, see status.recovery"
+        prospect = f"to recover from {survivors[0].pod} alone, see status.recovery"
         if _others_differ(survivors[0], absent, seen):
             prospect = f"these run another pod template: undo the last change of the spec; or, {prospect}"
     parts = (_count(len(voters), absent, seen), prospect)
@@ -102,15 +108,17 @@ def _count(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> s
     """Describe how many voters respond, how many are needed, and why the others are missing."""
     here = voters - len(absent)
     text = (
-        f"no leader that a quorum confirms: {here} of {voters} voters "
-        f"{'answers' if here == 1 else 'answer'}, {majority(voters)} {'is' if voters == 1 else 'are'} needed"
+        f"no leader with a quorum: {here} of {voters} voters "
+        f"{'responds' if here == 1 else 'respond'}, {majority(voters)} {'is' if voters == 1 else 'are'} needed"
     )
     if absent:
-        text += "; missing: " + ", ".join(f"{m.name} ({_whereabouts(m, seen)})" for m in absent)
+        text += "; missing: " + ", ".join(f"{m.name} ({_why_missing(m, seen)})" for m in absent)
     return text
 
 
-def _prospect(survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
+def _quorum_outlook(
+    survivors: tuple[Survivor, ...], voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed
+) -> str:
     """Return why a quorum exists or may come back soon, or "" if none is expected."""
     serving = next((each.pod for each in survivors if each.status.ready), "")
     if serving:
@@ -119,7 +127,7 @@ def _prospect(survivors: tuple[Survivor, ...], voters: int, absent: tuple[Config
             f"{seen.names.admin_secret}"
         )
     if seen.shut:  # one of these members may have more entries than those that respond
-        return _tell_shut(seen)
+        return _describe_rejected_login(seen)
     here = voters - len(absent)
     if here >= majority(voters):
         return "enough to elect a leader: wait"
@@ -133,13 +141,13 @@ def _prospect(survivors: tuple[Survivor, ...], voters: int, absent: tuple[Config
         are, them = ("are", "them") if len(nodes) > 1 else ("is", "it")
         return f"check whether {', '.join(nodes)} {are} off, and switch {them} on"
     if coming:
-        return "other members are starting, and may have more entries than those that answer: wait"
+        return "other members are starting, and may have more entries than those that respond: wait"
     return ""
 
 
-def _tell_doomed(survivor: str, seen: Observed) -> str:
+def _warn_of_last_disk(survivor: str, seen: Observed) -> str:
     """Return a warning if the restart of the survivor would destroy the last disk, or "" if it is safe."""
-    if not seen.is_claim_going(survivor):
+    if not seen.is_claim_deleting(survivor):
         return ""
     return (
         f"the claim {seen.names.claim_of(survivor)} was deleted, so the last disk will be deleted when {survivor} "
@@ -147,9 +155,9 @@ def _tell_doomed(survivor: str, seen: Observed) -> str:
     )
 
 
-def _tell_shut(seen: Observed) -> str:
+def _describe_rejected_login(seen: Observed) -> str:
     return (
-        f"{', '.join(sorted(seen.shut))} refuse the username and password in the Secret {seen.names.admin_secret}: "
+        f"{', '.join(sorted(seen.shut))} reject the username and password in the Secret {seen.names.admin_secret}: "
         "members read a changed password within two minutes, and a changed username when their pod is replaced"
     )
 
@@ -166,8 +174,8 @@ def _is_member(status: MemberStatusSeen) -> bool:
 def _survivors(seen: Observed) -> tuple[Survivor, ...]:
     """Return the members of this cluster that respond. The one with the most entries is first."""
     uids = known_uids(seen)
-    if seen.founded_uid in uids:
-        uids = {seen.founded_uid}
+    if seen.bootstrapped_uid in uids:
+        uids = {seen.bootstrapped_uid}
     if len(uids) != 1:
         return ()  # the members do not tell which cluster this is
     found = [
@@ -178,17 +186,17 @@ def _survivors(seen: Observed) -> tuple[Survivor, ...]:
 
     def rank(each: Survivor) -> tuple[tuple[int, int], bool, str]:
         """Prefer the member with the most entries, then one whose disk is not being deleted."""
-        return each.position, not seen.is_claim_going(each.pod), each.pod
+        return each.position, not seen.is_claim_deleting(each.pod), each.pod
 
     return tuple(sorted(found, key=rank, reverse=True))
 
 
 def _no_survivor(seen: Observed) -> str:
     if len(known_uids(seen)) > 1:
-        return "members of different clusters answer: find out why before you change anything"
+        return "members of different clusters respond: find out why before you change anything"
     if any(pod.ready for pod in seen.pods):
         return (
-            "members are ready, so there is a leader, but no member answers the operator: check what is between them, "
+            "members are ready, so there is a leader, but none responds to the operator: check what is between them, "
             "such as a NetworkPolicy or a service mesh"
         )
     if _has_only_blank_disks(seen):
@@ -197,8 +205,8 @@ def _no_survivor(seen: Observed) -> str:
             " to begin again without them, empty status.clusterUid (docs/operations/quorum-loss.md)"
         )
     if seen.shut:
-        return _tell_shut(seen)
-    return "no member that has a disk of this cluster answers"
+        return _describe_rejected_login(seen)
+    return "no member that has a disk of this cluster responds"
 
 
 def _has_only_blank_disks(seen: Observed) -> bool:
@@ -208,20 +216,20 @@ def _has_only_blank_disks(seen: Observed) -> bool:
     return all(seen.is_new(pod.name) for pod in seen.pods)
 
 
-def _whereabouts(member: ConfiguredSeen, seen: Observed) -> str:
+def _why_missing(member: ConfiguredSeen, seen: Observed) -> str:
     pod = seen.pod_named(member.name)
     if pod is None:
         return "it has no pod"
     if pod.name in seen.statuses:
         return "its pod has another disk"
     if pod.is_lost:
-        return f"its node {pod.node} does not answer"
+        return f"its node {pod.node} does not respond"
     if pod.ready:
-        return f"no answer, its node {pod.node} may be off"
+        return f"no response, its node {pod.node} may be off"
     if pod.terminating:
-        return "its pod is ending"
+        return "its pod is terminating"
     if pod.running:
-        return "it runs and does not answer"
+        return "it runs and does not respond"
     return "its pod cannot start" if pod.trouble else "its pod starts"
 
 
@@ -238,10 +246,10 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
     if seen.recovery.is_unreadable:
         return None
     if seen.recovery.record is not None:
-        return _go_on(seen.recovery.record, seen)
-    if seen.recovery.taken_back:
+        return _continue_recovery(seen.recovery.record, seen)
+    if seen.recovery.cancelled_request:
         # The same request would match again if a member with more entries did not respond for a moment.
-        if requested == seen.recovery.taken_back:
+        if requested == seen.recovery.cancelled_request:
             return None
         return Plan(CancelRecovery("its annotation was removed"))
     if not requested:
@@ -260,13 +268,13 @@ def why_refused(requested: str, seen: Observed) -> str:
         return ""
     loss = assess(seen)
     if loss is None:
-        why = "a leader that a quorum confirms serves" if seen.has_leader else "the cluster is not founded yet"
+        why = "the cluster has a leader with a quorum" if seen.has_leader else "the cluster is not bootstrapped yet"
         return f"the annotation requests {requested!r}, but {why}: remove the annotation"
     if not loss.is_offered:
         return f"the annotation requests {requested!r}, but a recovery is not offered yet: {loss.text}"
     if requested != loss.request:
         return f"the annotation requests {requested!r}, but the status now offers {loss.request!r}"
-    if requested == seen.recovery.taken_back:
+    if requested == seen.recovery.cancelled_request:
         return f"{requested!r} was cancelled: remove the annotation, and set it again if this is still the best disk"
     return ""
 
@@ -289,29 +297,29 @@ def _record(loss: Loss, seen: Observed) -> RecoveryRecord:
     )
 
 
-def _victims(survivor: Survivor, seen: Observed) -> Iterator[Victim]:
+def _victims(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
     """Yield all other pods and members, each with the uids of its present pod and disk."""
     pods = {pod.name: pod.uid for pod in seen.pods}
     configured = {member.name for member in survivor.status.configured}
     for name in sorted((pods.keys() | configured) - {survivor.pod}):
         claim = seen.claims.get(seen.names.claim_of(name))
         if name in pods or claim is not None:
-            yield Victim(name, pods.get(name, ""), seen.names.claim_of(name), claim.uid if claim else "")
+            yield FenceTarget(name, pods.get(name, ""), seen.names.claim_of(name), claim.uid if claim else "")
 
 
-def _go_on(record: RecoveryRecord, seen: Observed) -> Plan | None:
+def _continue_recovery(record: RecoveryRecord, seen: Observed) -> Plan | None:
     membership = seen.membership
     if membership is not None:
         if membership.cluster_uid == record.cluster_uid:
-            return Plan(CancelRecovery("a quorum of the old cluster answers again", record.request))
+            return Plan(CancelRecovery("a quorum of the old cluster responds again", record.request))
         if record.member in {voter.id for voter in membership.voters}:
             return Plan(FinishRecovery(membership.cluster_uid, record.request))
-        return Plan(waiting="the leader that answers belongs to another cluster")
+        return Plan(waiting="the leader that responds belongs to another cluster")
     if seen.workload is None or (seen.names.ordinal(record.pod) or 0) >= seen.workload.replicas:
         return None  # the survivor's pod must exist first
-    if why := _why_taken_back(record, seen):
+    if why := _why_cancelled(record, seen):
         return Plan(CancelRecovery(why, record.request))
-    if doomed := _tell_doomed(record.pod, seen):
+    if doomed := _warn_of_last_disk(record.pod, seen):
         return Plan(waiting=doomed, refusal=Refusal.DISK_DELETED)
     if seen.recovery.is_ordered:
         return _lead_alone(record, seen)
@@ -319,7 +327,7 @@ def _go_on(record: RecoveryRecord, seen: Observed) -> Plan | None:
     return _fence(record, seen) if record.pod in seen.statuses else None
 
 
-def _why_taken_back(record: RecoveryRecord, seen: Observed) -> str:
+def _why_cancelled(record: RecoveryRecord, seen: Observed) -> str:
     """Return why the recovery must be cancelled, or "" if it continues or the survivor does not respond."""
     status = seen.statuses.get(record.pod)
     if status is None:
@@ -332,8 +340,8 @@ def _why_taken_back(record: RecoveryRecord, seen: Observed) -> str:
         return f"the disk of {record.pod} has changed since the request"
     best = next(iter(_survivors(seen)), None)
     if best is not None and best.position > (record.last_term, record.last_index):
-        return f"{best.pod} answers again, and has more entries than {record.pod}"
-    if best is not None and seen.is_claim_going(record.pod) and not seen.is_claim_going(best.pod):
+        return f"{best.pod} responds again, and has more entries than {record.pod}"
+    if best is not None and seen.is_claim_deleting(record.pod) and not seen.is_claim_deleting(best.pod):
         return f"the claim of {record.pod} was deleted, and {best.pod} has the same entries"
     return ""
 
@@ -353,7 +361,7 @@ def _fence(record: RecoveryRecord, seen: Observed) -> Plan:
         pod = seen.pod_named(victim.pod)
         if pod is not None and pod.is_lost:
             text = (
-                f"{pod.name} may still run on {pod.node}, which does not answer: make sure that the node is off "
+                f"{pod.name} may still run on {pod.node}, which does not respond: make sure that the node is off "
                 "for good, then give it the taint node.kubernetes.io/out-of-service or delete the pod by force"
             )
             return Plan(waiting=text, refusal=Refusal.NODE_LOST)
@@ -367,7 +375,7 @@ def _lead_alone(record: RecoveryRecord, seen: Observed) -> Plan | None:
     if pod is None or pod.terminating:
         return Plan(waiting=f"{record.pod} is restarted")
     if pod.uid == record.pod_uid:
-        return Plan(RestartPod(pod.name, pod.uid, "it must go on alone"))
+        return Plan(RestartPod(pod.name, pod.uid, "it must continue alone"))
     status = seen.statuses.get(pod.name)
     if status is None:
         return None

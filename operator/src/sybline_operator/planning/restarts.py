@@ -30,7 +30,7 @@ class Cause(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class DesiredTemplate:
     """The desired pod template, as its hash and summary."""
 
     hash: str
@@ -47,8 +47,8 @@ class PendingRestart:
     approve_with: str
     is_approved: bool  # by the annotation
     may_restart: bool
-    may_mend: bool  # pods that cannot run may be replaced in any case
-    changes_place: bool  # the changes may affect which nodes can run the pods
+    may_repair: bool  # pods that cannot run may be replaced in any case
+    affects_scheduling: bool  # the changes may affect which nodes can run the pods
     next_window: datetime | None  # None: a window is open, or there are none
 
     def waits_for(self) -> str:
@@ -72,7 +72,7 @@ class PendingRestart:
 
 
 def assess_restart(
-    wish: Wish, seen: Observed, rules: Restarts, *, approved_with: str, now: datetime
+    wish: DesiredTemplate, seen: Observed, rules: Restarts, *, approved_with: str, now: datetime
 ) -> PendingRestart | None:
     """Return which restart is pending and whether it is allowed, or None if every pod has the desired template.
 
@@ -89,7 +89,7 @@ def assess_restart(
     cause = Cause.SPEC if before is None or before.spec != wish.made_of.spec else Cause.OPERATOR
     is_approved = approved_with == wish.hash
     is_open = is_in_window(rules.windows, now)
-    is_taken_back = bool(seen.lasting_pods) and not outdated  # writing the template restarts no member
+    is_reverted = bool(seen.lasting_pods) and not outdated  # writing the template restarts no member
     by_itself = rules.policy == "Automatic" and not rules.windows
     return PendingRestart(
         cause=cause,
@@ -98,31 +98,31 @@ def assess_restart(
         approve_with=wish.hash,
         is_approved=is_approved,
         # A template that has been written was already allowed, so its rollout continues.
-        may_restart=is_approved or is_open or is_taken_back or (by_itself and (is_written or cause is Cause.SPEC)),
+        may_restart=is_approved or is_open or is_reverted or (by_itself and (is_written or cause is Cause.SPEC)),
         # A cluster that is not bootstrapped yet serves no client, so a corrected default image may replace its pods.
-        may_mend=is_approved or is_open or is_written or cause is Cause.SPEC or not seen.founded_uid,
-        changes_place=_changes_place(before, wish.made_of),
+        may_repair=is_approved or is_open or is_written or cause is Cause.SPEC or not seen.bootstrapped_uid,
+        affects_scheduling=_affects_scheduling(before, wish.made_of),
         next_window=None if is_open else next_opening(rules.windows, now),
     )
 
 
-def _made_before(wish: Wish, workload: WorkloadSeen, outdated: Sequence[PodSeen]) -> MadeOf | None:
+def _made_before(wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]) -> MadeOf | None:
     """Return the parts of the oldest pod that a change of the spec has not reached, or of the template before.
 
     The current template alone is not enough, because an upgrade of the operator during a user's change would stop that
     change. If the pods have the current template, use its description, because different specs may lead to the same
     pods.
     """
-    in_force = read_made_of(workload.made_of)
+    applied = read_made_of(workload.made_of)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]
     for pod in sorted(behind, key=lambda pod: -pod.running_s):
         made = read_made_of(pod.made_of)
         if made is None or made.spec == wish.made_of.spec:
             continue
-        if in_force is None or replace(made, spec=in_force.spec) != in_force:
+        if applied is None or replace(made, spec=applied.spec) != applied:
             return made
     is_written = workload.template_hash == wish.hash
-    return read_made_of(outdated[0].made_of) if is_written else in_force
+    return read_made_of(outdated[0].made_of) if is_written else applied
 
 
 def describe_changes(before: MadeOf | None, after: MadeOf) -> tuple[str, ...]:
@@ -144,7 +144,7 @@ def describe_changes(before: MadeOf | None, after: MadeOf) -> tuple[str, ...]:
     return tuple(changes) or ("the operator's own part of the pod template",)
 
 
-def _changes_place(before: MadeOf | None, after: MadeOf) -> bool:
+def _affects_scheduling(before: MadeOf | None, after: MadeOf) -> bool:
     return before is None or (before.resources, before.scheduling, before.extras) != (
         after.resources,
         after.scheduling,

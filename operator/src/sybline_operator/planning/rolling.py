@@ -27,13 +27,13 @@ def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
         # Do not wait for a new pod without a node. One that has a node shows whether the template works.
         if not pod.ready and pod not in unready and (pod.node or membership.named(pod.name)):
             return waits_for_pod(f"{pod.name} is not ready", pod)
-    if not unready and (cut_off := _cut_off(seen, workload.template_hash)):
+    if not unready and (cut_off := _await_session_store(seen, workload.template_hash)):
         return cut_off
     highest_first = sorted(unready or outdated, key=lambda pod: -pod.ordinal)
     return _restart_next(highest_first, seen, membership, goal.restart_why)
 
 
-def _cut_off(seen: Observed, template: str) -> Plan | None:
+def _await_session_store(seen: Observed, template: str) -> Plan | None:
     """Pause the rollout if a restarted member cannot use Redis, because its settings or password may be wrong.
 
     The other members still accept logins, or at least have cached sessions, which a restart would drop.
@@ -60,7 +60,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
         # One or two members tolerate no loss, so the service pauses in any case.
         return Plan(restart)
     if member.leads:
-        return hand_over(member, membership, f"{pod.name} is restarted")
+        return transfer_leadership(member, membership, f"{pod.name} is restarted")
     verdict = seen.verdicts.get(member.id)
     if verdict is None or not verdict.allowed:
         reason = "no verdict" if verdict is None else verdict.text
@@ -118,7 +118,7 @@ def waits_for_pod(what: str, pod: PodSeen | None) -> Plan:
     return Plan(waiting=f"{what}: {pod.trouble}", refusal=Refusal.POD_CANNOT_START)
 
 
-def hand_over(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
+def transfer_leadership(member: MemberSeen, membership: MembershipSeen, why: str) -> Plan:
     """Transfer leadership to a healthy voter that has caught up."""
     fit = [m for m in membership.voters if m.id != member.id and m.is_fit]
     if not fit:

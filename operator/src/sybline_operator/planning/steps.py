@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
-from sybline_operator.planning.observation import RecoveryRecord, Victim
+from sybline_operator.planning.observation import FenceTarget, RecoveryRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class WithdrawFounding:
 class RenewBlankDisk:
     """Delete the first pod and its disk, which has never been used, so that the next pod bootstraps the cluster."""
 
-    victim: Victim
+    victim: FenceTarget
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ class BeginRecovery:
 class FenceMember:
     """Delete the pod and the disk of a member, so that it never serves again."""
 
-    victim: Victim
+    victim: FenceTarget
 
 
 @dataclass(frozen=True, slots=True)

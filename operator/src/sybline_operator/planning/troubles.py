@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from sybline_operator import limits
-from sybline_operator.planning.losses import promised, shared_nodes, tolerance, tolerated_by_place
+from sybline_operator.planning.losses import promised, shared_nodes, tolerance, tolerated_by_placement
 from sybline_operator.planning.observation import NO_DISK_YET, MemberSeen, Observed, PodSeen
 from sybline_operator.planning.reasons import Refusal
 
 
-class Ailment(StrEnum):
+class DegradedReason(StrEnum):
     """Reasons of the condition Degraded that usually resolve by themselves."""
 
     ALL_FIT = "AllFit"
@@ -24,7 +24,7 @@ class Ailment(StrEnum):
 class Trouble:
     """One problem, as a condition reason and a message."""
 
-    reason: Refusal | Ailment
+    reason: Refusal | DegradedReason
     text: str
 
 
@@ -49,16 +49,16 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
 
 def _urgency(trouble: Trouble) -> tuple[bool, bool]:
     """Return a sort key. Problems that need an administrator come first, because the condition has the first reason."""
-    return trouble.reason in Ailment, trouble.reason is Refusal.POD_CANNOT_START
+    return trouble.reason in DegradedReason, trouble.reason is Refusal.POD_CANNOT_START
 
 
 def workload_gone(seen: Observed) -> list[Trouble]:
     """Report a missing StatefulSet, for example if the operator was paused while it replaced the StatefulSet."""
-    if seen.workload is not None or not seen.founded_uid or seen.in_the_way:
+    if seen.workload is not None or not seen.bootstrapped_uid or seen.foreign_object:
         return []
     name = seen.names.stateful_set
     text = f"there is no StatefulSet {name}: a pod that ends does not come back"
-    return [Trouble(Ailment.PODS_MISSING, text)]
+    return [Trouble(DegradedReason.PODS_MISSING, text)]
 
 
 def _disks_deleted(seen: Observed, replicas: int) -> Iterator[Trouble]:
@@ -88,7 +88,7 @@ def _must_stay(pod: str, seen: Observed) -> bool:
 def _most_disks_deleted(seen: Observed) -> list[Trouble]:
     """Report that the claims of most members were deleted: their pods may end one by one, but not together."""
     voters = [member.name for member in seen.voters]
-    going = [name for name in voters if seen.is_claim_going(name)]
+    going = [name for name in voters if seen.is_claim_deleting(name)]
     if len(voters) > 2 and 2 * (len(voters) - len(going)) <= len(voters):
         text = (
             f"the claims of {', '.join(going)} were deleted: each disk will be deleted when its pod ends, and messages "
@@ -102,7 +102,7 @@ def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
     """Yield the deleted claims whose disks other members can replace. The user may want to save the disk first."""
     for voter in seen.voters:
         name = voter.name
-        if not seen.is_claim_going(name) or _must_stay(name, seen):
+        if not seen.is_claim_deleting(name) or _must_stay(name, seen):
             continue
         text = (
             f"the claim {seen.names.claim_of(name)} was deleted: the disk will be deleted when {name} ends, and the "
@@ -116,7 +116,7 @@ def _publishes_refused(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
-        yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are refused: {_with_name(text, seen)}")
+        yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_with_name(text, seen)}")
 
 
 def _short(seen: Observed) -> Iterator[Trouble]:
@@ -124,12 +124,12 @@ def _short(seen: Observed) -> Iterator[Trouble]:
     for pod, status in seen.statuses.items():
         if status.short_of:
             what = " and ".join(each.replace("_", " ") for each in status.short_of)
-            yield Trouble(Ailment.RESOURCES_SHORT, f"{pod} is short of {what}")
+            yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
 
 def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
     """Yield which members share a node, if the cluster therefore survives the loss of fewer nodes."""
-    borne, wanted = tolerated_by_place(seen), promised(len(seen.voters))
+    borne, wanted = tolerated_by_placement(seen), promised(len(seen.voters))
     if borne >= wanted:
         return
     shared = shared_nodes(seen)
@@ -150,7 +150,7 @@ def _fewer_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
     if seen.membership is None or tolerance(seen).disks >= promised(replicas):
         return
     text = f"{len(seen.voters)} of {replicas} members vote: the others are joining, see status.members"
-    yield Trouble(Ailment.FEWER_VOTERS, text)
+    yield Trouble(DegradedReason.FEWER_VOTERS, text)
 
 
 def _logins_refused(seen: Observed) -> Iterator[Trouble]:
@@ -158,7 +158,7 @@ def _logins_refused(seen: Observed) -> Iterator[Trouble]:
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
         pods = ", ".join(sorted(pod for pod, its in reasons.items() if its == why))
-        text = f"{pods}: logins are refused, because Redis cannot be used: {why}"
+        text = f"{pods}: logins are rejected, because Redis cannot be used: {why}"
         yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
@@ -168,7 +168,7 @@ def _settings_refused(seen: Observed) -> Iterator[Trouble]:
     outdated = {pod.name for pod in seen.pods if workload is not None and pod.template != workload.template_hash}
     for pod, status in seen.statuses.items():
         if status.settings_refused_because and pod not in outdated:
-            text = f"{pod} refuses its configuration: {status.settings_refused_because}"
+            text = f"{pod} rejects its configuration: {status.settings_refused_because}"
             yield Trouble(Refusal.SETTINGS_REFUSED, text)
 
 
@@ -187,7 +187,7 @@ def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
         if pod is None:
             found.setdefault(_missing(ordinal, seen), []).append(seen.names.pod(ordinal))
         elif not pod.ready:
-            known = trouble_of(pod, seen) or Trouble(Ailment.PODS_MISSING, "not ready")
+            known = trouble_of(pod, seen) or Trouble(DegradedReason.PODS_MISSING, "not ready")
             found.setdefault(known, []).append(pod.name)
     for known, pods in found.items():
         yield Trouble(known.reason, f"{', '.join(pods)}: {known.text}")
@@ -200,15 +200,17 @@ def _missing(ordinal: int, seen: Observed) -> Trouble:
     StatefulSet have the reason, and the operator may not read them.
     """
     if seen.workload is None or seen.workload.replicas <= ordinal:
-        return Trouble(Ailment.PODS_MISSING, "no pod")
-    was_missing = seen.degraded_as in (Ailment.PODS_MISSING, Refusal.POD_CANNOT_START)
-    if seen.workload.is_followed and (not seen.founded_uid or (was_missing and seen.degraded_s >= limits.STUCK_S)):
+        return Trouble(DegradedReason.PODS_MISSING, "no pod")
+    was_missing = seen.degraded_as in (DegradedReason.PODS_MISSING, Refusal.POD_CANNOT_START)
+    if seen.workload.is_generation_observed and (
+        not seen.bootstrapped_uid or (was_missing and seen.degraded_s >= limits.STUCK_S)
+    ):
         text = (
             "Kubernetes refuses to create the pod, for example because of a quota or a priority class that does not "
             f"exist: the events of `kubectl describe statefulset {seen.names.stateful_set}` say why"
         )
         return Trouble(Refusal.POD_CANNOT_START, text)
-    return Trouble(Ailment.PODS_MISSING, "no pod")
+    return Trouble(DegradedReason.PODS_MISSING, "no pod")
 
 
 def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
@@ -236,7 +238,7 @@ def _of_an_unbound_claim(pod: PodSeen, seen: Observed) -> str:
         return ""
     # Only a new cluster may be deleted for another class: the other claims of an old one have messages.
     anew = "delete this resource and its claims, and apply it again with another spec.storage.className"
-    or_anew = "" if seen.founded_uid else f", or {anew}"
+    or_anew = "" if seen.bootstrapped_uid else f", or {anew}"
     if not claim.storage_class:
         return f"there is no disk, because Kubernetes has no default storage class: make a class the default{or_anew}"
     return (
@@ -286,7 +288,7 @@ def _never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
     status = seen.statuses.get(pod.name)
     why = "" if status is None else status.not_ready_because
     text = f"it runs, but is not ready: {why or 'its log and its events say why'}"
-    return Trouble(Ailment.MEMBERS_UNFIT, text)
+    return Trouble(DegradedReason.MEMBERS_UNFIT, text)
 
 
 def _unfit(seen: Observed) -> Iterator[Trouble]:
@@ -295,10 +297,10 @@ def _unfit(seen: Observed) -> Iterator[Trouble]:
     for member in seen.voters:
         text = _weakness(member)
         if text and member.name in ready:
-            yield Trouble(Ailment.MEMBERS_UNFIT, f"{member.name} {text}")
+            yield Trouble(DegradedReason.MEMBERS_UNFIT, f"{member.name} {text}")
 
 
 def _weakness(member: MemberSeen) -> str:
     if not member.healthy:
-        return "does not answer the leader"
+        return "does not respond to the leader"
     return "" if member.caught_up else "lags"

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import kopf
 import structlog
-from kopf._cogs.clients import watching  # private: see `_go_on_after_errors`
+from kopf._cogs.clients import watching  # private: see `_restart_after_errors`
 
 from sybline_operator import limits
 from sybline_operator.names import CLUSTER_LABEL, GROUP, PLURAL, VERSION
@@ -47,7 +47,7 @@ async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity:
     """Watch these namespaces until SIGTERM; all if none is given. Raise the error that ends kopf."""
     memo = Memo(queue)
     # Start it before kopf, which cancels the tasks that start later.
-    in_time = asyncio.create_task(_end_in_time(memo.is_over), name="ends in time")
+    in_time = asyncio.create_task(_exit_if_stuck(memo.is_over), name="ends in time")
     try:
         await kopf.operator(
             memo=memo,
@@ -61,7 +61,7 @@ async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity:
         in_time.cancel()
 
 
-async def _end_in_time(is_over: asyncio.Event) -> None:
+async def _exit_if_stuck(is_over: asyncio.Event) -> None:
     """Exit if kopf does not, because after an error in one watch it may wait forever for the others."""
     await is_over.wait()
     await asyncio.sleep(limits.STOP_S)
@@ -70,7 +70,7 @@ async def _end_in_time(is_over: asyncio.Event) -> None:
     os._exit(STUCK)
 
 
-def _go_on_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Callable[..., AsyncIterator[Any]]:
+def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Callable[..., AsyncIterator[Any]]:
     """Wrap kopf's watch so that it restarts after any error from the API server.
 
     kopf restarts only after 410 Gone. Any other error stops the whole operator, for example while etcd has no leader,
@@ -82,17 +82,17 @@ def _go_on_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Cal
             async for event in news:
                 if event["type"] == "ERROR" and event["object"].get("code") != HTTPStatus.GONE:
                     log.warning("watch_begins_anew", resource=str(asked["resource"]), reason=str(event["object"]))
-                    await asyncio.sleep(limits.WATCH_AGAIN_S)
+                    await asyncio.sleep(limits.WATCH_RESTART_S)
                     event = {"type": "ERROR", "object": {**event["object"], "code": HTTPStatus.GONE}}
                 yield event
 
     return watch_on
 
 
-watching.watch_objs = _go_on_after_errors(watching.watch_objs)
+watching.watch_objs = _restart_after_errors(watching.watch_objs)
 
 
-class Pauses:
+class RetryDelays:
     """An endless sequence of retry delays, in seconds.
 
     With a finite series kopf gives up and ends the operator. One of several namespaces may be deleted together with its
@@ -110,7 +110,7 @@ async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
     settings.watching.client_timeout = limits.WATCH_S + limits.API_TIMEOUT_S
     settings.watching.connect_timeout = limits.API_TIMEOUT_S
     settings.networking.request_timeout = limits.LIST_TIMEOUT_S
-    settings.networking.error_backoffs = Pauses()
+    settings.networking.error_backoffs = RetryDelays()
     for kind in CHILDREN:
         # Without this, kopf fetches and keeps every object of the Kubernetes cluster: handlers filter only afterwards.
         settings.watching.label_selectors[kind] = CLUSTER_LABEL
@@ -127,7 +127,7 @@ async def stop(memo: Memo, **_: Any) -> None:
 
 
 @kopf.on.event(GROUP, VERSION, PLURAL)
-async def cluster_moved(namespace: str | None, name: str | None, memo: Memo, **event: Any) -> None:
+async def on_cluster_event(namespace: str | None, name: str | None, memo: Memo, **event: Any) -> None:
     """Handle a SyblineCluster that was created, changed or deleted, or existed when the operator started."""
     assert namespace is not None
     assert name is not None
@@ -137,7 +137,7 @@ async def cluster_moved(namespace: str | None, name: str | None, memo: Memo, **e
         memo.queue.add(namespace, name)
 
 
-async def child_moved(namespace: str | None, labels: Mapping[str, str], memo: Memo, **_: Any) -> None:
+async def on_child_event(namespace: str | None, labels: Mapping[str, str], memo: Memo, **_: Any) -> None:
     """Handle a change of an object that belongs to a cluster."""
     assert namespace is not None
     name = labels[CLUSTER_LABEL]
@@ -145,4 +145,4 @@ async def child_moved(namespace: str | None, labels: Mapping[str, str], memo: Me
 
 
 for _kind in CHILDREN:
-    kopf.on.event(*_kind, labels={CLUSTER_LABEL: kopf.PRESENT})(child_moved)
+    kopf.on.event(*_kind, labels={CLUSTER_LABEL: kopf.PRESENT})(on_child_event)

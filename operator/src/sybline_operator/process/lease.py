@@ -24,11 +24,11 @@ API_VERSION: Final = "coordination.k8s.io/v1"
 KIND: Final = "Lease"
 
 
-class NotActing(ApiError):
+class NotLeaseHolderError(ApiError):
     """This process does not hold the Lease, so it may change nothing."""
 
     def __init__(self) -> None:
-        super().__init__("write", 0, "another replica acts")
+        super().__init__("write", 0, "another replica holds the Lease")
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Lease:
     def check(self) -> None:
         """Raise NotActing unless the Lease is held right now."""
         if not self.is_held:
-            raise NotActing
+            raise NotLeaseHolderError
 
     def try_once(self) -> bool:
         """Acquire or renew the Lease and return whether it is held. A failed request changes nothing."""
@@ -88,9 +88,9 @@ class Lease:
         """Release the Lease for good, so that no replica has to wait. Call it when no reconcile is in progress."""
         with self._turn:
             self._is_released = True
-            self._give_away()
+            self._clear_holder()
 
-    def _give_away(self) -> None:
+    def _clear_holder(self) -> None:
         was_held, self._held_until_s = self.is_held, 0.0
         try:
             found = self._get() if was_held else None
@@ -108,7 +108,7 @@ class Lease:
         version = found["metadata"]["resourceVersion"]
         if version != self._seen:
             self._seen, self._seen_s = version, now_s
-        if self.holder not in ("", self._candidate.identity) and not self._has_ended(found, now_s):
+        if self.holder not in ("", self._candidate.identity) and not self._has_expired(found, now_s):
             return False
         changes_hands = self.holder != self._candidate.identity
         transitions = found["spec"].get("leaseTransitions", 0) + changes_hands
@@ -121,7 +121,7 @@ class Lease:
         self._seen, self._seen_s = taken["metadata"]["resourceVersion"], now_s
         return True
 
-    def _has_ended(self, found: Json, now_s: float) -> bool:
+    def _has_expired(self, found: Json, now_s: float) -> bool:
         duration_s = found["spec"].get("leaseDurationSeconds") or limits.LEASE_S
         return now_s - self._seen_s > duration_s
 

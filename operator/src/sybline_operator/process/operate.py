@@ -66,11 +66,12 @@ class _Process:
             None
             if settings.lease is None
             else Lease(
-                KubernetesApi(client, on_answer=self.metrics.answered, timeout_s=limits.LEASE_TIMEOUT_S), settings.lease
+                KubernetesApi(client, on_response=self.metrics.count_request, timeout_s=limits.LEASE_TIMEOUT_S),
+                settings.lease,
             )
         )
         may_act = (lambda: None) if self._lease is None else self._lease.check
-        self._api = KubernetesApi(client, before_write=may_act, on_answer=self.metrics.answered)
+        self._api = KubernetesApi(client, before_write=may_act, on_response=self.metrics.count_request)
         self._silence = SilenceDetector()
         self._context = Context(
             api=self._api,
@@ -92,22 +93,22 @@ class _Process:
             await self._act(stop)
         elif await acquire(self._lease, stop):
             keeper = asyncio.create_task(keep(self._lease), name="lease")
-            keeper.add_done_callback(_end_at_once)
+            keeper.add_done_callback(_exit_on_lost_lease)
             try:
                 await self._act(stop)
             finally:
-                keeper.remove_done_callback(_end_at_once)
+                keeper.remove_done_callback(_exit_on_lost_lease)
                 keeper.cancel()
             await asyncio.to_thread(self._lease.release)
 
     async def _act(self, stop: asyncio.Event) -> None:
         self.metrics.acts.set(1)
-        if not await self._definition_is_there(stop):
+        if not await self._wait_for_crd(stop):
             return
         self._queue = ReconcileQueue(
             lambda *key: reconcile(self._context, *key), self.metrics, on_gone=self._silence.forget
         )
-        self._queue.keep_finding(self._clusters)
+        self._queue.start_discovery(self._clusters)
         self._queue.supervise(self._silence.run(self._queue.wake), "checks members for silence")
         await watch(self._queue, self._settings.namespaces, identity=self._settings.identity)
 
@@ -122,7 +123,7 @@ class _Process:
                     break  # the API server does not respond; more timeouts would only delay the end of the process
         return [(each["metadata"]["namespace"], each["metadata"]["name"]) for each in found]
 
-    async def _definition_is_there(self, stop: asyncio.Event) -> bool:
+    async def _wait_for_crd(self, stop: asyncio.Event) -> bool:
         """Wait for the CRD, which may be installed later. Return False if `stop` is set first."""
         while not stop.is_set():
             for namespace in self._settings.namespaces or ("",):  # one of them may be gone
@@ -147,7 +148,7 @@ class _Process:
         return {"ready": age_s < limits.RECONCILE_STALE_S, "acts": True, "last_look_age_s": round(age_s, 1)}
 
 
-def _end_at_once(_: "asyncio.Task[None]") -> None:
+def _exit_on_lost_lease(_: "asyncio.Task[None]") -> None:
     log.error("lease_lost")
     sys.stderr.flush()
     os._exit(LEASE_LOST)

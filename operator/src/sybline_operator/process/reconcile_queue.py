@@ -73,11 +73,11 @@ class ReconcileQueue:
         if entry is not None:
             entry.changed.set()
 
-    def keep_finding(self, find: Callable[[], Iterable[Key]]) -> None:
+    def start_discovery(self, find: Callable[[], Iterable[Key]]) -> None:
         """List all clusters each minute and add those that no watch reported."""
-        self.supervise(self._keep_finding(find), "finds clusters")
+        self.supervise(self._discover_clusters(find), "finds clusters")
 
-    async def _keep_finding(self, find: Callable[[], Iterable[Key]]) -> None:
+    async def _discover_clusters(self, find: Callable[[], Iterable[Key]]) -> None:
         while True:
             for key in await asyncio.to_thread(find):
                 if key not in self._entries:

@@ -42,7 +42,7 @@ class SilenceDetector:
         """Check all members once."""
         followed = dict(self._members)
         addresses = list(frozenset().union(*followed.values()))
-        answers = await asyncio.gather(*map(self._answers, addresses))
+        answers = await asyncio.gather(*map(self._is_reachable, addresses))
         silent = frozenset(address for address, answers in zip(addresses, answers, strict=True) if not answers)
         for key, members in followed.items():
             before, now = self._silent.get(key, _NONE) & members, silent & members
@@ -50,7 +50,7 @@ class SilenceDetector:
                 wake(*key)
         self._silent = {key: silent & members for key, members in followed.items()}
 
-    async def _answers(self, address: Address) -> bool:
+    async def _is_reachable(self, address: Address) -> bool:
         async with self._connections:
             try:
                 async with asyncio.timeout(limits.SILENCE_TIMEOUT_S):

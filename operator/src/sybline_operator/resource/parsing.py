@@ -80,7 +80,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     problems += _check_scraping(spec)
     if spec.console.enabled and spec.tls.client_auth == "Required" and not spec.console.secret_name:
         problems.append(
-            "spec.console: members would refuse it, because spec.tls.clientAuth is Required; name a Secret with a "
+            "spec.console: members would reject it, because spec.tls.clientAuth is Required; name a Secret with a "
             "certificate in spec.console.secretName"
         )
     problems += _check_service(spec.service)
@@ -224,7 +224,7 @@ def _check_scraping(spec: ClusterSpec) -> Iterator[str]:
     asked = isinstance(metrics, dict) and str(metrics.get("require_client_cert", "")).lower()
     if spec.monitoring.pod_monitor and asked == "true" and not spec.monitoring.secret_name:
         yield (
-            "spec.monitoring.podMonitor: members would refuse Prometheus, because "
+            "spec.monitoring.podMonitor: members would reject Prometheus, because "
             "spec.config.metrics.require_client_cert is true; set spec.monitoring.secretName to a Secret with a "
             "certificate for Prometheus"
         )

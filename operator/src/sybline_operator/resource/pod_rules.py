@@ -25,7 +25,7 @@ VOLUME_KINDS: Final = frozenset(
 _SECRET_REFERENCES: Final = {"secret", "secretRef", "secretKeyRef", "nodePublishSecretRef"}
 _CLAIM_SOURCES: Final = {"dataSource", "dataSourceRef"}  # a new volume is a copy of this object
 # The kubelet runs these from the node's network.
-_ASKED_BY_THE_NODE: Final = ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
+_RUN_BY_KUBELET: Final = ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
 CAPABILITIES: Final = frozenset({"NET_BIND_SERVICE"})
 
 
@@ -71,15 +71,15 @@ def containers(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUMES) -
         for mount in (*container.get("volumeMounts", ()), *(container.get("volumeDevices") or ())):
             if mount.get("name") in own:
                 yield f"{here}: the volume {mount['name']} is the operator's"
-        for host in _hosts([container.get(key) for key in _ASKED_BY_THE_NODE]):
+        for host in _hosts([container.get(key) for key in _RUN_BY_KUBELET]):
             yield f"{here}: its probes and hooks may not name the host {host}, which the node would ask"
         for port in container.get("ports", ()):
             if port["containerPort"] in PORTS.values() or port.get("name") in PORTS:
                 yield f"{here}: the port {port['containerPort']} or its name is the broker's"
             if port.get("hostPort"):
                 yield f"{here}: it may not take a port of the node"
-        for right in _rights(container.get("securityContext") or {}):
-            yield f"{here}: securityContext.{right} would give it more rights than the broker has"
+        for right in _escalations(container.get("securityContext") or {}):
+            yield f"{here}: securityContext.{right} would give it more privileges than the broker has"
 
 
 def own_objects(where: str, found: Any, names: Names) -> Iterator[str]:
@@ -118,7 +118,7 @@ def _hosts(found: Any) -> Iterator[str]:
             yield from _hosts(each)
 
 
-def _rights(context: Json) -> Iterator[str]:
+def _escalations(context: Json) -> Iterator[str]:
     """Yield the settings of a security context that loosen the standard, or the broker's own. Null means not set."""
     for key, refused in (
         ("privileged", True),

@@ -25,7 +25,7 @@ CA_KEY: Final = "ca.crt"
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Mark:
+class CertificateId:
     """Identifies a certificate in logs, metrics and status. It includes the expiry, as CAs may share a serial."""
 
     serial: str  # hexadecimal, as members show it
@@ -41,7 +41,7 @@ class Mark:
 class Ca:
     """A trusted CA."""
 
-    mark: Mark
+    mark: CertificateId
     pem: bytes = field(repr=False)
 
 
@@ -51,7 +51,7 @@ class Material:
 
     certificate: bytes = field(repr=False)  # PEM as we encode it, the leaf first, then intermediates
     key: bytes = field(repr=False)  # PEM as we encode it
-    leaf: Mark
+    leaf: CertificateId
     authorities: frozenset[Ca]
     anchors: frozenset[Ca]  # The CAs that the leaf chains to.
 
@@ -89,7 +89,7 @@ def read_material(data: Mapping[str, str]) -> Material:
     return Material(
         certificate=encode_certificates([leaf, *chain]),
         key=check_key(key, leaf, Path(PRIVATE_KEY)),
-        leaf=mark_of(leaf),
+        leaf=certificate_id(leaf),
         authorities=authorities,
         anchors=_anchors(leaf, chain, authorities),
     )
@@ -119,18 +119,18 @@ def decode(data: Mapping[str, str], key: str) -> bytes:
     return value
 
 
-def mark_of(certificate: x509.Certificate) -> Mark:
+def certificate_id(certificate: x509.Certificate) -> CertificateId:
     """Return the mark that identifies a certificate.
 
     Raises:
         BadMaterial: the certificate is damaged.
     """
     facts = describe(certificate, Path(CERTIFICATE_KEY))
-    return Mark(facts.serial, int(facts.not_after_s))
+    return CertificateId(facts.serial, int(facts.not_after_s))
 
 
 def _ca(certificate: x509.Certificate) -> Ca:
-    return Ca(mark_of(certificate), encode_certificates([certificate]))
+    return Ca(certificate_id(certificate), encode_certificates([certificate]))
 
 
 def _anchors(leaf: x509.Certificate, chain: list[x509.Certificate], authorities: frozenset[Ca]) -> frozenset[Ca]:

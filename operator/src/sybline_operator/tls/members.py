@@ -24,7 +24,7 @@ from sybline.tls.files import BadMaterial
 from sybline.tls.material import load_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
-from sybline_operator.tls.material import Ca, Mark, Material, mark_of
+from sybline_operator.tls.material import Ca, CertificateId, Material, certificate_id
 from sybline_operator.tls.replacement import MemberTls
 
 _SHOWN: Final = "sybline_tls_certificate_expiry_timestamp_seconds"
@@ -32,7 +32,7 @@ _TRUSTED: Final = "sybline_tls_trusted_ca_expiry_timestamp_seconds"
 _CHUNK_BYTES: Final = 64 * 1024
 
 
-class _Unclear(Exception):
+class _ProbeError(Exception):
     """A member's response does not show its certificate and its CAs. The text says why."""
 
 
@@ -43,28 +43,28 @@ class Probe:
     context: ssl.SSLContext
     host: str
 
-    def look(self, addresses: Mapping[str, str]) -> dict[str, MemberTls]:
+    def probe_all(self, addresses: Mapping[str, str]) -> dict[str, MemberTls]:
         """Return what each member serves and trusts. `addresses` maps members to pod IPs, or to "" without one."""
         if not addresses:
             return {}
-        workers = min(len(addresses), limits.ASKED_AT_ONCE_MAX)
+        workers = min(len(addresses), limits.CONCURRENT_CALLS_MAX)
         with ThreadPoolExecutor(workers, thread_name_prefix="probe") as threads:
-            found = threads.map(self._look_once, addresses.values())
+            found = threads.map(self._probe_member, addresses.values())
         return dict(zip(addresses, found, strict=True))
 
-    def _look_once(self, address: str) -> MemberTls:
+    def _probe_member(self, address: str) -> MemberTls:
         if not address:
             return MemberTls(trouble="its pod does not run")
         try:
-            shown = self._shake_hands(address)
+            shown = self._handshake(address)
             page = self._read_metrics(address)
-            return _understand(page, shown)
+            return _parse_metrics(page, shown)
         except ssl.SSLCertVerificationError as error:
             return MemberTls(trouble=f"its certificate is not valid: {error.verify_message}")
-        except (_Unclear, BadMaterial) as error:
+        except (_ProbeError, BadMaterial) as error:
             return MemberTls(trouble=str(error))
         except (OSError, http.client.HTTPException, ValueError) as error:
-            return MemberTls(trouble=f"does not answer: {_reason(error)}")
+            return MemberTls(trouble=f"does not respond: {_reason(error)}")
 
     def _connect(self, address: str, port: int) -> ssl.SSLSocket:
         plain = socket.create_connection((address, port), timeout=limits.CONNECT_TIMEOUT_S)
@@ -74,11 +74,11 @@ class Probe:
             plain.close()
             raise
 
-    def _shake_hands(self, address: str) -> Mark:
+    def _handshake(self, address: str) -> CertificateId:
         with self._connect(address, CLIENT_PORT) as connection:
             der = connection.getpeercert(binary_form=True)
         assert der is not None  # the context requires it
-        return mark_of(x509.load_der_x509_certificate(der))
+        return certificate_id(x509.load_der_x509_certificate(der))
 
     def _read_metrics(self, address: str) -> str:
         ends_s = time.monotonic() + limits.TLS_PROBE_TIMEOUT_S
@@ -88,12 +88,12 @@ class Probe:
             asking.request("GET", "/metrics", headers={"Connection": "close"})
             answer = asking.getresponse()
             if answer.status != http.HTTPStatus.OK:
-                raise _Unclear(f"its metrics answer with status {answer.status}")
+                raise _ProbeError(f"its metrics endpoint returns status {answer.status}")
             page = bytearray()
             while chunk := answer.read(_CHUNK_BYTES):
                 page += chunk
                 if len(page) > limits.METRICS_PAGE_BYTES_MAX or time.monotonic() > ends_s:
-                    raise _Unclear("its metrics do not end")
+                    raise _ProbeError("its metrics do not end")
         return page.decode()
 
 
@@ -108,15 +108,15 @@ def probing_context(authorities: Iterable[Ca], pair: Material) -> ssl.SSLContext
     return context
 
 
-def _understand(page: str, shown: Mark) -> MemberTls:
+def _parse_metrics(page: str, shown: CertificateId) -> MemberTls:
     """Combine a metrics page with the certificate that the client port presented."""
-    marks: dict[tuple[str, str], set[Mark]] = {}
+    marks: dict[tuple[str, str], set[CertificateId]] = {}
     # Parse only these lines: the page may be long. Names that clients chose may contain other line breaks than "\n".
     ours = "\n".join(line for line in page.split("\n") if line.startswith((_SHOWN, _TRUSTED)))
     for family in text_string_to_metric_families(f"{ours}\n"):
         for sample in family.samples:
             labels = sample.labels  # members of other versions may have other labels
-            mark = Mark(labels.get("serial", ""), int(sample.value))
+            mark = CertificateId(labels.get("serial", ""), int(sample.value))
             marks.setdefault((family.name, labels.get("usage", "")), set()).add(mark)
     seen = marks.get((_SHOWN, "clients"), set()) | marks.get((_SHOWN, "peers"), set())
     trusted = marks.get((_TRUSTED, "clients"), set()) & marks.get((_TRUSTED, "peers"), set())

@@ -21,7 +21,7 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.planning.steps import Act
-from sybline_operator.tls.material import Mark, Material
+from sybline_operator.tls.material import CertificateId, Material
 
 TRUSTED_AUTHORITIES_MAX: Final = 16  # Members report no more than this in their metrics.
 
@@ -38,8 +38,8 @@ class Composed:
 class MemberTls:
     """The certificates that a member serves, and the CAs that it trusts, as the operator saw them."""
 
-    shown: frozenset[Mark] = frozenset()  # The certificates presented to clients and peers.
-    trusted: frozenset[Mark] = frozenset()  # The CAs trusted for both.
+    shown: frozenset[CertificateId] = frozenset()  # The certificates presented to clients and peers.
+    trusted: frozenset[CertificateId] = frozenset()  # The CAs trusted for both.
     trouble: str = ""  # Why the probe failed, if it did.
     is_gone: bool = False  # its pod does not run, and will start with the current material
     votes: bool = True
@@ -86,15 +86,15 @@ def plan_replacement(
     # Every client that trusts the current certificate also trusts this one.
     if current.anchors <= renewed.anchors:
         return Replacement(Act.REPLACE, Composed(renewed, composed.trusted_since_s))
-    return _change_over(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
+    return _switch_ca(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
 
 
 def _serves(material: Material, now_s: float) -> bool:
     """Return whether members and clients still accept the certificate."""
-    return now_s < _ends_s(material)
+    return now_s < _expires_s(material)
 
 
-def _ends_s(material: Material) -> float:
+def _expires_s(material: Material) -> float:
     last_ca_s = max((ca.mark.not_after_s for ca in material.anchors), default=0)
     return min(material.leaf.not_after_s, last_ca_s)
 
@@ -112,14 +112,14 @@ def _extend(source: Material, composed: Composed, now_s: float) -> Replacement:
     return Replacement(Act.EXTEND, Composed(current.trusting(trusted), now_s))
 
 
-def _change_over(
+def _switch_ca(
     source: Material, composed: Composed, members: Mapping[str, MemberTls], *, now_s: float, early_s: float
 ) -> Replacement:
     """Wait until members and clients trust the new CA, then use its certificate."""
     wanted = frozenset(ca.mark for ca in source.anchors)
     behind = _behind(members, lambda seen: wanted <= seen.trusted, "does not trust the new CA yet")
     awaited = _awaited(members, behind)
-    if awaited and not (_is_ending(composed, now_s) and _has_quorum(members, behind)):
+    if awaited and not (_expires_soon(composed, now_s) and _has_quorum(members, behind)):
         return _wait("every member trusts the new CA", awaited)
     if composed.trusted_since_s > early_s:
         return Replacement(waiting="until clients had time to trust the new CA")
@@ -127,10 +127,10 @@ def _change_over(
     return Replacement(Act.REPLACE, Composed(replaced, now_s), behind=behind)
 
 
-def _is_ending(composed: Composed, now_s: float) -> bool:
+def _expires_soon(composed: Composed, now_s: float) -> bool:
     """Return whether the current certificate expires soon. For a short-lived one, that is after half its time."""
-    ends_s = _ends_s(composed.material)
-    return ends_s - now_s <= min(limits.TLS_ENDING_S, (ends_s - composed.trusted_since_s) / 2)
+    ends_s = _expires_s(composed.material)
+    return ends_s - now_s <= min(limits.TLS_EXPIRING_S, (ends_s - composed.trusted_since_s) / 2)
 
 
 def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> bool:
@@ -142,7 +142,7 @@ def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> 
 def _finish(source: Material, composed: Composed, members: Mapping[str, MemberTls], early_s: float) -> Replacement:
     """Wait until all members serve the certificate, drop the other CAs, and wait until all members dropped them."""
     shown = frozenset((source.leaf,))
-    behind = _behind(members, lambda seen: seen.shown == shown, "shows another certificate")
+    behind = _behind(members, lambda seen: seen.shown == shown, "presents another certificate")
     if awaited := _awaited(members, behind):
         return _wait("every member serves the certificate", awaited)
     if composed.material.authorities != source.authorities:

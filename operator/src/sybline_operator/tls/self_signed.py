@@ -31,7 +31,7 @@ from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, 
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class CertificateParameters:
     """The certificate parameters from the spec."""
 
     subject: str
@@ -58,7 +58,7 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     return Authority(certificate, key)
 
 
-def make_authority(terms: Terms, now: datetime) -> Authority:
+def make_authority(terms: CertificateParameters, now: datetime) -> Authority:
     """Return a new CA."""
     key = make_key()
     return Authority(sign_ca(key, new_ca_name(), now=now, ends=now + terms.ca_duration), key)
@@ -70,7 +70,7 @@ def authority_data(authority: Authority) -> dict[str, str]:
     return {key: base64.b64encode(value).decode() for key, value in found.items()}
 
 
-def make_material(authority: Authority, terms: Terms, now: datetime) -> Material:
+def make_material(authority: Authority, terms: CertificateParameters, now: datetime) -> Material:
     """Return a new key with a certificate of the CA."""
     key = make_key()
     plan = LeafPlan(terms.subject, subject_names(terms.hosts, terms.identity), now + terms.duration, is_server=True)
@@ -92,7 +92,13 @@ class Due:
 
 
 def what_is_due(
-    authority: Authority, issued: Material | None, terms: Terms, now: datetime, *, may_rotate: bool, is_asked: bool
+    authority: Authority,
+    issued: Material | None,
+    terms: CertificateParameters,
+    now: datetime,
+    *,
+    may_rotate: bool,
+    is_asked: bool,
 ) -> Due:
     """Return the parts that are due for renewal. A new CA always needs a new certificate.
 
@@ -112,7 +118,7 @@ def what_is_due(
     return Due(authority=False, leaf=not fits or is_long or (is_ending and lasts_longer))
 
 
-def _fits(leaf: x509.Certificate, authority: Authority, terms: Terms) -> bool:
+def _fits(leaf: x509.Certificate, authority: Authority, terms: CertificateParameters) -> bool:
     """Return whether a certificate comes from this CA and has the names that the spec asks for."""
     return is_signed_by(leaf, authority.certificate) and names_of(leaf) == subject_names(terms.hosts, terms.identity)
 

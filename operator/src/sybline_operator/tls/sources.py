@@ -22,8 +22,8 @@ from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import Act
 from sybline_operator.tls import self_signed
 from sybline_operator.tls.checking import check_usable
-from sybline_operator.tls.material import Material, mark_of, read_material
-from sybline_operator.tls.self_signed import Due, Terms
+from sybline_operator.tls.material import Material, certificate_id, read_material
+from sybline_operator.tls.self_signed import CertificateParameters, Due
 
 
 class SourceRefused(Exception):
@@ -56,8 +56,8 @@ class Source:
         self._recorder = recorder
         self._now = now
 
-    def give(self, in_force: Material | None, *, may_write: bool) -> Given:
-        """Return the material that members should get; `in_force` is their present material.
+    def material(self, applied: Material | None, *, may_write: bool) -> Given:
+        """Return the material that members should get; `applied` is their present material.
 
         Raises:
             SourceRefused: the source has no material that members could use.
@@ -72,7 +72,7 @@ class Source:
             case "Secret":
                 return Given(self._usable(tls.secret_name, "create it, or name another one"))
             case _:
-                return self._sign(in_force, may_write=may_write)
+                return self._sign(applied, may_write=may_write)
 
     # --- Secrets that cert-manager or the user fills ---
     def _ordered(self) -> Material:
@@ -116,13 +116,13 @@ class Source:
             return "its Certificate does not exist"
         conditions = found.get("status", {}).get("conditions", [])
         said = [c.get("message", "") for c in conditions if c.get("status") == "False"]
-        return "; ".join(filter(None, said)) or "its issuer has not answered yet"
+        return "; ".join(filter(None, said)) or "its issuer has not responded yet"
 
     def _secret(self, name: str) -> Json | None:
         return self._api.get("v1", "Secret", self._wanted.names.namespace, name)
 
     # --- our own CA ---
-    def _sign(self, in_force: Material | None, *, may_write: bool) -> Given:
+    def _sign(self, applied: Material | None, *, may_write: bool) -> Given:
         names, terms, now = self._wanted.names, self._terms(), self._now
         ca_found, issued_found = self._secret(names.ca_secret), self._secret(names.issued_secret)
         authority, request = self._authority(ca_found)
@@ -134,7 +134,7 @@ class Source:
                 what_is_due = partial(
                     self_signed.what_is_due, authority, issued, terms, now, is_asked=bool(asked) and asked != request
                 )
-                due = what_is_due(may_rotate=issued is not None and issued.is_same(in_force))
+                due = what_is_due(may_rotate=issued is not None and issued.is_same(applied))
                 if due.authority and ca_found is not None and not is_ours(ca_found, names):
                     due, kept = what_is_due(may_rotate=False), _not_ours(names.ca_secret)
             if authority is None or due.authority:
@@ -157,7 +157,7 @@ class Source:
             raise SourceRefused(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 
-    def _new_authority(self, terms: Terms, found: Json | None, request: str) -> Authority:
+    def _new_authority(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
         """Write a new CA in place of the one that was found. Its first certificate starts the replacement."""
         if found is not None:
             self._check_ours(found, self._wanted.names.ca_secret)
@@ -166,11 +166,11 @@ class Source:
         reach(f"before-{Act.MAKE_CA}")
         put(self._api, certificates.ca_secret(self._wanted, data, request=request), found)
         reach(f"after-{Act.MAKE_CA}")
-        mark = mark_of(made.certificate)
-        self._recorder.did(Act.MAKE_CA, f"Created the CA {mark.serial}, valid until {mark.not_after}")
+        mark = certificate_id(made.certificate)
+        self._recorder.record_step(Act.MAKE_CA, f"Created the CA {mark.serial}, valid until {mark.not_after}")
         return made
 
-    def _new_leaf(self, authority: Authority, terms: Terms, found: Json | None) -> Material:
+    def _new_leaf(self, authority: Authority, terms: CertificateParameters, found: Json | None) -> Material:
         """Write a new certificate. It replaces ours, or the one that cert-manager issued for this cluster."""
         names = self._wanted.names
         if found is not None:
@@ -186,9 +186,9 @@ class Source:
         if not is_ours(found, self._wanted.names):
             raise SourceRefused(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
 
-    def _terms(self) -> Terms:
+    def _terms(self) -> CertificateParameters:
         tls, names = self._wanted.spec.tls, self._wanted.names
-        return Terms(
+        return CertificateParameters(
             subject="Sybline member",
             hosts=certificates.host_names(self._wanted),
             identity=names.peer_identity,

@@ -8,7 +8,7 @@ from sybline_operator.planning.observation import MemberSeen, Observed, PodSeen,
 from sybline_operator.planning.steps import RestartPod, SetReplicas, WriteTemplate
 
 
-def heal(goal: Goal, seen: Observed) -> Plan | None:
+def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
     """Replace pods that cannot start or be created, when the template has changed. Kubernetes never does that."""
     if seen.workload is None:
         return Plan(SetReplicas(replicas_needed(goal, seen), "the StatefulSet is gone"))
@@ -16,20 +16,20 @@ def heal(goal: Goal, seen: Observed) -> Plan | None:
         return Plan(waiting="the StatefulSet is being deleted")
     if seen.membership is None and seen.workload.replicas < (known := _pods_known(goal, seen)):
         return Plan(SetReplicas(known, "pods of members are missing"))
-    in_force = seen.workload.template_hash
-    may_write = in_force != goal.template_hash and goal.may_mend
+    applied = seen.workload.template_hash
+    may_write = applied != goal.template_hash and goal.may_repair
     if may_write and _lacks_refused_pods(seen, seen.workload):
         return Plan(WriteTemplate(goal.restart_why))
     for pod in seen.pods:
         if not _is_stuck(pod, goal, seen) or seen.would_lose_the_quorum_with(pod.name):
             continue
-        if (may_write or pod.template == in_force) and _may_start_again(pod, goal):
+        if (may_write or pod.template == applied) and _may_start_again(pod, goal):
             continue
         # An unscheduled pod is helped only by a template that changes where it may run.
-        is_mended = pod.node or goal.may_restart or goal.changes_place
-        if may_write and is_mended:
+        is_repairable = pod.node or goal.may_restart or goal.affects_scheduling
+        if may_write and is_repairable:
             return Plan(WriteTemplate(goal.restart_why))
-        if pod.template != in_force:
+        if pod.template != applied:
             why = pod.trouble or f"not ready for {pod.stuck_s:.0f} s"
             return Plan(RestartPod(pod.name, pod.uid, f"it could not start: {why}"))
     return None
@@ -40,9 +40,9 @@ def _lacks_refused_pods(seen: Observed, workload: WorkloadSeen) -> bool:
 
     A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.
     """
-    is_late = seen.degraded_s >= limits.STUCK_S or not seen.founded_uid
+    is_late = seen.degraded_s >= limits.STUCK_S or not seen.bootstrapped_uid
     missing = any(seen.pod(ordinal) is None for ordinal in range(workload.replicas))
-    return missing and is_late and workload.is_followed
+    return missing and is_late and workload.is_generation_observed
 
 
 def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
@@ -66,15 +66,15 @@ def _is_stuck(pod: PodSeen, goal: Goal, seen: Observed) -> bool:
     if seen.membership is None:
         if len(seen.recorded) <= 2:
             return is_late and not _waits_for_another(pod, seen)
-        return is_late and _are_kept_apart(goal, seen)
+        return is_late and _are_partitioned(goal, seen)
     members = seen.membership.named(pod.name)
-    if not pod.trouble and _gets_on(pod, members, seen):
+    if not pod.trouble and _makes_progress(pod, members, seen):
         return False
     verdicts = [seen.verdicts.get(member.id) for member in members]
     return all(verdict is not None and verdict.allowed for verdict in verdicts)
 
 
-def _gets_on(pod: PodSeen, members: Sequence[MemberSeen], seen: Observed) -> bool:
+def _makes_progress(pod: PodSeen, members: Sequence[MemberSeen], seen: Observed) -> bool:
     """Return whether a member that does not serve yet makes progress: it catches up, or waits to be added."""
     if not members:
         return pod.name in seen.identities
@@ -97,7 +97,7 @@ def _may_start_again(pod: PodSeen, goal: Goal) -> bool:
     return not goal.may_restart and bool(pod.node) and pod.unready_s < limits.STUCK_S
 
 
-def _are_kept_apart(goal: Goal, seen: Observed) -> bool:
+def _are_partitioned(goal: Goal, seen: Observed) -> bool:
     """Return whether differing pod templates may have partitioned the members.
 
     This is the case if no member is ready, the running pods have different templates, and the desired template has not
@@ -113,10 +113,10 @@ def _pods_known(goal: Goal, seen: Observed) -> int:
     """Return how many pods are needed for the members that the last reconcile, or a member, knows."""
     names = [each.name for each in seen.recorded.values()]
     for status in seen.statuses.values():
-        if seen.founded_uid and status.cluster_uid == seen.founded_uid and not status.removed:
+        if seen.bootstrapped_uid and status.cluster_uid == seen.bootstrapped_uid and not status.removed:
             names += [member.name for member in status.configured]
     known = _pods_up_to(names, seen)
-    if seen.founded_uid and not known:  # such as a restored cluster that never had a leader
+    if seen.bootstrapped_uid and not known:  # such as a restored cluster that never had a leader
         return replicas_needed(goal, seen)
     return known
 

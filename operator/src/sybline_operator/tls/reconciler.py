@@ -15,7 +15,7 @@ from sybline.client.access import Certificates
 from sybline.tls.files import BadMaterial
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_of_one_object
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.event_recorder import EventRecorder
@@ -25,7 +25,7 @@ from sybline_operator.manifests.common import Wanted, is_ours
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import Act
-from sybline_operator.status import Fact
+from sybline_operator.status import Condition
 from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
 from sybline_operator.tls.members import Probe, probing_context
 from sybline_operator.tls.replacement import Composed, MemberTls, Replacement, plan_replacement
@@ -38,13 +38,13 @@ CONDITION: Final = "TLSReady"
 class Report:
     """The result of a pass."""
 
-    fact: Fact
+    fact: Condition
     status: Json | None  # None if TLS is disabled.
     secrets: Mapping[str, str] = field(default_factory=dict)
     serials: Mapping[str, str] = field(default_factory=dict)  # by member
     is_quiet: bool = True  # the next pass may wait until something changes
 
-    def tell(self, status: Json, facts: list[Fact]) -> None:
+    def add_to(self, status: Json, facts: list[Condition]) -> None:
         """Add the result to a status."""
         facts.append(self.fact)
         status["tls"] = self.status
@@ -59,7 +59,7 @@ class _NotGiven:
     text: str
 
 
-class Upkeep:
+class CertificateReconciler:
     """One reconcile of a cluster's certificates.
 
     Call `prepare` before the first request to a member, and `finish` after the members were observed.
@@ -84,7 +84,7 @@ class Upkeep:
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
         self._composed: Composed | None = None
-        self._given: Given | _NotGiven = _NotGiven(Refusal.CERTIFICATE_MISSING, "not looked at yet")
+        self._given: Given | _NotGiven = _NotGiven(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
         """Read the current material, and the material that the source gives."""
@@ -97,15 +97,15 @@ class Upkeep:
             self._given = _NotGiven(Refusal.CERTIFICATE_REFUSED, text)
             return
         self._composed = _read_composed(self._found)
-        in_force = self._composed.material if self._composed is not None else None
+        applied = self._composed.material if self._composed is not None else None
         source = Source(self._api, self._wanted, self._recorder, now=self._now)
         try:
-            self._drop_order()
-            self._given = source.give(in_force, may_write=self._may_write)
+            self._delete_certificate()
+            self._given = source.material(applied, may_write=self._may_write)
         except SourceRefused as error:
             self._given = _NotGiven(error.reason, str(error))
         except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND and not is_of_one_object(error):
+            if error.status != HTTPStatus.NOT_FOUND and not is_object_error(error):
                 raise
             self._given = _NotGiven(Refusal.CERTIFICATE_REFUSED, str(error))
 
@@ -127,15 +127,15 @@ class Upkeep:
     def finish(self, seen: Observed) -> Report:
         """Ask the members for their certificates, take the next step, and return the result."""
         if not self._wanted.spec.tls.enabled:
-            return Report(Fact(CONDITION, False, "Disabled", "connections are in plain text"), None)
-        found = self._look_at_members(seen)
+            return Report(Condition(CONDITION, False, "Disabled", "connections are in plain text"), None)
+        found = self._probe_members(seen)
         members = {name: _placed(tls, name, seen) for name, tls in found.items()}
         replacement, trouble = self._advance(members)
         is_quiet = replacement is None or replacement.is_done or _waits_for_lost(replacement, seen)
         return self._report(replacement, members, trouble, is_quiet=is_quiet)
 
     # --- members ---
-    def _look_at_members(self, seen: Observed) -> dict[str, MemberTls]:
+    def _probe_members(self, seen: Observed) -> dict[str, MemberTls]:
         """Return what each member serves and trusts, including pods that may become members.
 
         Members outside of the StatefulSet are left out, because the user who runs them provides their certificates.
@@ -146,13 +146,13 @@ class Upkeep:
         names += [member.name for member in seen.own_members]
         running = {pod.name: pod.ip for pod in seen.pods if pod.running}
         addresses = {name: running.get(name, "") for name in names}
-        in_force = self._composed.material
-        given = self._given.material if isinstance(self._given, Given) else in_force
+        applied = self._composed.material
+        given = self._given.material if isinstance(self._given, Given) else applied
         try:
-            context = probing_context(authorities_to_hold_by(given, in_force), in_force)
+            context = probing_context(verifying_authorities(given, applied), applied)
         except ssl.SSLError as error:
             return {name: MemberTls(trouble=f"cannot be asked: {error}") for name in addresses}
-        return Probe(context, self._wanted.names.client_host).look(addresses)
+        return Probe(context, self._wanted.names.client_host).probe_all(addresses)
 
     # --- the replacement ---
     def _advance(self, members: Mapping[str, MemberTls]) -> tuple[Replacement | None, str]:
@@ -170,7 +170,7 @@ class Upkeep:
                 self._write(plan.act, plan.composed, plan.behind)
             elif self._composed is not None:
                 self._publish(self._composed)
-                self._encode_anew(self._composed)
+                self._reencode(self._composed)
                 self._adopt()
         except ApiError as error:
             # The Secret changed since it was read. The next pass decides again.
@@ -192,7 +192,7 @@ class Upkeep:
         put(self._api, body, self._found)
         reach(f"after-{act}")
         self._composed = composed
-        self._recorder.did(act, _describe(act, composed, left_out))
+        self._recorder.record_step(act, _describe(act, composed, left_out))
 
     def _published(self) -> frozenset[Ca]:
         names = self._wanted.names
@@ -207,7 +207,7 @@ class Upkeep:
     def _publish(self, composed: Composed) -> None:
         apply_if_changed(self._api, self._wanted.names, certificates.client_ca(self._wanted, composed.material.bundle))
 
-    def _encode_anew(self, composed: Composed) -> None:
+    def _reencode(self, composed: Composed) -> None:
         """Write the Secret again if its PEM is not our own, because earlier operators copied a user's Secret."""
         stored = self._found["data"] if self._found is not None else {}
         data = composed.material.to_data()
@@ -225,7 +225,7 @@ class Upkeep:
         for name in (*issued, names.tls_secret):
             self._api.patch("v1", "Secret", names.namespace, name, {"metadata": about})
 
-    def _drop_order(self) -> None:
+    def _delete_certificate(self) -> None:
         """Delete our Certificate for cert-manager when the spec names another source."""
         names = self._wanted.names
         if self._wanted.spec.tls.mode != "CertManager" and self._may_write:
@@ -267,38 +267,38 @@ class Upkeep:
 
     def _phase(self, plan: Replacement | None, trouble: str) -> str:
         if trouble:
-            return f"Tries again: {trouble}"
+            return f"Retrying: {trouble}"
         if plan is None:
-            return "Waits for a certificate" if self._composed is None else "Serving"
-        return f"Waits {plan.waiting}" if plan.waiting else (plan.act or "Serving")
+            return "Waiting for a certificate" if self._composed is None else "Serving"
+        return f"Waiting {plan.waiting}" if plan.waiting else (plan.act or "Serving")
 
-    def _fact(self, plan: Replacement | None, trouble: str) -> Fact:
+    def _fact(self, plan: Replacement | None, trouble: str) -> Condition:
         if trouble:
-            return Fact(CONDITION, False, Refusal.CERTIFICATE_REFUSED, trouble)
+            return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, trouble)
         if isinstance(self._given, _NotGiven):
-            return Fact(CONDITION, False, self._given.reason, self._given.text)
+            return Condition(CONDITION, False, self._given.reason, self._given.text)
         if self._composed is None:
-            text = "no certificate is in force yet"
-            return Fact(CONDITION, False, Refusal.CERTIFICATE_MISSING, text)
+            text = "no certificate has been issued yet"
+            return Condition(CONDITION, False, Refusal.CERTIFICATE_MISSING, text)
         leaf = self._composed.material.leaf
         if self._now.timestamp() >= leaf.not_after_s:
-            text = f"the certificate in force ended at {leaf.not_after}"
-            return Fact(CONDITION, False, Refusal.CERTIFICATE_EXPIRED, text)
+            text = f"the current certificate expired at {leaf.not_after}"
+            return Condition(CONDITION, False, Refusal.CERTIFICATE_EXPIRED, text)
         if self._given.kept:
-            return Fact(CONDITION, False, Refusal.CERTIFICATE_REFUSED, self._given.kept)
+            return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, self._given.kept)
         if plan is None or plan.is_done or self._composed.material.is_same(self._given.material):
-            return Fact(CONDITION, True, "Serving", plan.waiting if plan is not None else "")
-        return Fact(CONDITION, True, "Replacing", plan.waiting)
+            return Condition(CONDITION, True, "Serving", plan.waiting if plan is not None else "")
+        return Condition(CONDITION, True, "Replacing", plan.waiting)
 
 
-def authorities_to_hold_by(given: Material, in_force: Material) -> frozenset[Ca]:
+def verifying_authorities(given: Material, applied: Material) -> frozenset[Ca]:
     """Return the CAs that must be enough to verify what members serve.
 
     These are the source's own CAs as soon as members have the source's certificate, because the others will be dropped.
     The comparison includes the intermediates: with a new root, the same leaf is valid only together with them.
     """
-    is_given = given.certificate == in_force.certificate
-    return given.authorities if is_given else in_force.authorities
+    is_given = given.certificate == applied.certificate
+    return given.authorities if is_given else applied.authorities
 
 
 def _waits_for_lost(plan: Replacement, seen: Observed) -> bool:

@@ -18,7 +18,7 @@ from sybline_operator.manifests.disruption import BUDGET
 from sybline_operator.names import LEFT_ANNOTATION
 from sybline_operator.planning.disks import template_size
 from sybline_operator.planning.losses import majority
-from sybline_operator.planning.observation import Observed, Victim
+from sybline_operator.planning.observation import FenceTarget, Observed
 from sybline_operator.planning.steps import (
     AddMember,
     BeginRecovery,
@@ -45,7 +45,7 @@ from sybline_operator.planning.steps import (
 )
 
 
-def carry_out(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
+def execute_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
     """Execute a step and return its event message, or "" if the next reconcile has to retry it.
 
     Raises:
@@ -63,16 +63,20 @@ def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wante
     match step:
         case PermitFounding():
             api.apply(configuration.seed_config_map(wanted, voters_awaited=majority(wanted.spec.replicas)))
-            return f"{names.pod(0)} may found the cluster"
+            return f"{names.pod(0)} may bootstrap the cluster"
         case WithdrawFounding():
             delete_ours(api, wanted, "v1", "ConfigMap", names.seed_config_map)
-            return "No pod may found the cluster now, because existing disks may belong to one"
+            return "No pod may bootstrap the cluster now, because existing disks may belong to one"
         case RenewBlankDisk(victim):
             _delete_with_disk(api, names.namespace, victim)
-            return f"Replacing {victim.pod} and its empty disk, so that the new pod founds the cluster"
+            return f"Replacing {victim.pod} and its empty disk, so that the new pod bootstraps the cluster"
         case RecordFounding():
             delete_ours(api, wanted, "v1", "ConfigMap", names.seed_config_map)
-            return "The cluster is founded" if seen.has_seed else "The disks belong to a founded cluster, which goes on"
+            return (
+                "The cluster is bootstrapped"
+                if seen.has_seed
+                else "The disks belong to an existing cluster, which continues"
+            )
         case SetReplicas():
             _write_workload(api, wanted, seen, replicas=step.replicas, template_is_new=False)
             return f"Scaled the StatefulSet to {step.replicas}: {step.why}"
@@ -82,7 +86,7 @@ def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wante
             _write_workload(api, wanted, seen, replicas=replicas, template_is_new=True)
             if not step.why:
                 return "Updated the description of the pod template; no member is restarted"
-            return f"A new pod template is in force: {step.why}"
+            return f"Applied a new pod template: {step.why}"
         case RestartPod():
             return _restart(step, api, wanted, seen)
         case DeleteClaim():
@@ -136,16 +140,16 @@ def _refuses_every_drain(api: KubernetesApi, wanted: Wanted, seen: Observed) -> 
     budget = api.get(*BUDGET, wanted.names.namespace, wanted.names.disruption_budget)
     if budget is None:
         return True
-    told = budget.get("status", {})
+    reported = budget.get("status", {})
     return (
-        told.get("observedGeneration") == budget["metadata"]["generation"]
-        and told["currentHealthy"] >= len(seen.own_members)
-        and not told["disruptionsAllowed"]
-        and not told.get("disruptedPods")
+        reported.get("observedGeneration") == budget["metadata"]["generation"]
+        and reported["currentHealthy"] >= len(seen.own_members)
+        and not reported["disruptionsAllowed"]
+        and not reported.get("disruptedPods")
     )
 
 
-def _delete_with_disk(api: KubernetesApi, namespace: str, victim: Victim) -> None:
+def _delete_with_disk(api: KubernetesApi, namespace: str, victim: FenceTarget) -> None:
     """Delete the claim first, so that the next pod does not find this disk."""
     if victim.claim_uid:
         api.delete("v1", "PersistentVolumeClaim", namespace, victim.claim, uid=victim.claim_uid)
@@ -164,16 +168,16 @@ def _recover(
     match step:
         case BeginRecovery(begun):
             api.create(recovery_record.config_map(wanted, begun))
-            return f"Going on with {begun.pod} alone, as requested by {begun.request}; deleting all other members"
+            return f"Recovering from {begun.pod} alone, as requested by {begun.request}; deleting all other members"
         case FenceMember(victim):
             _delete_with_disk(api, names.namespace, victim)
             return f"Deleting the pod {victim.pod} and its disk {victim.claim}: it must never serve again"
         case OrderRecovery(fenced):
             api.patch(*record, recovery_record.order_patch(fenced))
-            return f"All other members are gone, so {fenced.pod} has its order to go on alone"
+            return f"All other members are gone, so {fenced.pod} has its order to continue alone"
         case CancelRecovery(why, request):
             if request:
-                api.patch(*record, recovery_record.taken_back_patch(request))
+                api.patch(*record, recovery_record.cancel_patch(request))
             else:
                 api.delete(*record)
             return f"The recovery is cancelled: {why}"
@@ -203,10 +207,10 @@ def _change_members(
             return f"Restored the address {address} of {step.pod} (member {step.id})"
         case TakeMessages():
             admin.take_messages(step.expected_version)
-            return "The cluster takes messages with the voters that it has"
+            return "The cluster accepts publishes with its current voters"
         case HandOver():
-            admin.hand_over(step.target)
-            return f"Handed over leadership: {step.why}"
+            admin.transfer_leadership(step.target)
+            return f"Transferred leadership: {step.why}"
 
 
 def _write_workload(
@@ -222,7 +226,7 @@ def _write_workload(
     body = _workload(wanted, seen, replicas=replicas, template=template, changes=1)
     # Strict validation rejects misspelt fields, such as in an affinity, so that the user corrects them. A bootstrapped
     # cluster that lost its StatefulSet gets it back regardless.
-    _put_workload(api, body, seen, strictly=template_is_new or not seen.founded_uid)
+    _put_workload(api, body, seen, strictly=template_is_new or not seen.bootstrapped_uid)
 
 
 def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: bool = False) -> None:
@@ -245,18 +249,18 @@ def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: b
 def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json | None, changes: int) -> Json:
     """Build the StatefulSet. `changes` is the amount by which this write raises its generation."""
     found = seen.workload
-    in_force = found.template if found is not None else seen.revision
+    applied = found.template if found is not None else seen.revision
     return workload.stateful_set(
         wanted,
         replicas=replicas,
-        template=template or in_force or workload.pod_template(wanted),
+        template=template or applied or workload.pod_template(wanted),
         storage_size=template_size(wanted.spec.storage.size, seen),
         storage_class=wanted.spec.storage.class_name if found is None else found.storage_class,
         generation=changes + (found.generation if found is not None else 0),
     )
 
 
-def mend_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, template: Json) -> None:
+def repair_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, template: Json) -> None:
     """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
     `template` is the desired pod template. While it awaits a restart, the current template is kept as it is, because
@@ -268,7 +272,7 @@ def mend_workload(api: KubernetesApi, wanted: Wanted, seen: Observed, *, templat
     found = seen.workload
     if found is None or found.deleting:
         return
-    is_in_force = found.template_hash == workload.template_hash(template)
-    body = _workload(wanted, seen, replicas=found.replicas, template=template if is_in_force else None, changes=0)
+    is_current = found.template_hash == workload.template_hash(template)
+    body = _workload(wanted, seen, replicas=found.replicas, template=template if is_current else None, changes=0)
     if found.left != body["metadata"]["annotations"][LEFT_ANNOTATION]:
         _put_workload(api, body, seen)

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from sybline_operator import limits
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.mending import heal, replicas_needed
-from sybline_operator.planning.observation import Observed, Victim
+from sybline_operator.planning.observation import FenceTarget, Observed
 from sybline_operator.planning.reasons import Refusal
+from sybline_operator.planning.repair import repair_pods, replicas_needed
 from sybline_operator.planning.steps import (
     PermitFounding,
     RecordFounding,
@@ -18,11 +18,11 @@ from sybline_operator.planning.steps import (
 )
 
 
-def next_founding(goal: Goal, seen: Observed) -> Plan | None:
+def next_bootstrap_step(goal: Goal, seen: Observed) -> Plan | None:
     """Return the next bootstrap step, or None once the bootstrap is recorded."""
-    if seen.founded_uid:
+    if seen.bootstrapped_uid:
         # The seed is left over if the operator crashed before deleting it.
-        return Plan(RecordFounding(seen.founded_uid)) if seen.has_seed else None
+        return Plan(RecordFounding(seen.bootstrapped_uid)) if seen.has_seed else None
     going = _await_deletion(goal, seen)
     if going is not None:
         return going
@@ -30,12 +30,12 @@ def next_founding(goal: Goal, seen: Observed) -> Plan | None:
     if membership is not None and membership.cluster_uid:
         return Plan(RecordFounding(membership.cluster_uid))
     if seen.claims:
-        return _look_at_disks(goal, seen)
+        return _inspect_disks(goal, seen)
     if not seen.has_seed:
         return Plan(PermitFounding())
     if seen.workload is None or seen.workload.replicas < goal.replicas:
         return Plan(SetReplicas(goal.replicas, "the cluster is new"))
-    return heal(goal, seen) or Plan(waiting=f"{seen.names.pod(0)} founds the cluster")
+    return repair_pods(goal, seen) or Plan(waiting=f"{seen.names.pod(0)} bootstraps the cluster")
 
 
 def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
@@ -57,10 +57,10 @@ def _await_deletion(goal: Goal, seen: Observed) -> Plan | None:
     for pod in seen.pods:
         if seen.names.claim_of(pod.name) in going and not pod.terminating and seen.is_new(pod.name):
             return Plan(RestartPod(pod.name, pod.uid, "its disk is empty and is being deleted"))
-    return heal(goal, seen) or waits
+    return repair_pods(goal, seen) or waits
 
 
-def _look_at_disks(goal: Goal, seen: Observed) -> Plan | None:
+def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
     """Inspect disks that exist although no bootstrap is recorded.
 
     The record is deleted with the resource, but disks and messages stay. Permitting a bootstrap before all disks are
@@ -71,7 +71,7 @@ def _look_at_disks(goal: Goal, seen: Observed) -> Plan | None:
         return Plan(RecordFounding(min(uids)))
     if uids or seen.workload is None:
         # The seed was meant for empty disks, so no pod may start with it now.
-        return Plan(WithdrawFounding()) if seen.has_seed else heal(goal, seen)
+        return Plan(WithdrawFounding()) if seen.has_seed else repair_pods(goal, seen)
     needed = replicas_needed(goal, seen)
     if seen.workload.replicas < needed:
         return Plan(SetReplicas(needed, "to find out what is on every disk"))
@@ -79,20 +79,20 @@ def _look_at_disks(goal: Goal, seen: Observed) -> Plan | None:
     unknown = [name for name in sorted(seen.claims) if not seen.is_new(seen.names.pod_of(name))]
     if seen.has_seed:
         if unknown or first not in seen.statuses:
-            return heal(goal, seen) or Plan(waiting=f"{first} founds the cluster")
+            return repair_pods(goal, seen) or Plan(waiting=f"{first} bootstraps the cluster")
         return _renew_first(seen)
     if unknown:
-        return heal(goal, seen) or Plan(waiting=_tell_unknown(unknown, seen))
+        return repair_pods(goal, seen) or Plan(waiting=_describe_unknown_disks(unknown, seen))
     return Plan(PermitFounding())
 
 
-def _tell_unknown(claims: Sequence[str], seen: Observed) -> str:
+def _describe_unknown_disks(claims: Sequence[str], seen: Observed) -> str:
     """Describe disks that may hold messages. Deletion is not advised while their members may still respond."""
     asked = [claim for claim in claims if _may_answer_soon(seen.names.pod_of(claim), seen)]
     if asked:
-        return f"finds out what is on {', '.join(asked)}"
+        return f"inspecting {', '.join(asked)}"
     return (
-        f"{', '.join(claims)} may have messages of an earlier cluster, and a new cluster is founded only when all "
+        f"{', '.join(claims)} may have messages of an earlier cluster, and a new cluster is bootstrapped only when all "
         "disks are known to be empty; delete the claims that are not needed, then their pods"
     )
 
@@ -100,7 +100,7 @@ def _tell_unknown(claims: Sequence[str], seen: Observed) -> str:
 def _may_answer_soon(name: str, seen: Observed) -> bool:
     pod = seen.pod_named(name)
     if pod is None:  # the controller creates all pods at once, so a pod that is missing later was rejected
-        return seen.workload is not None and not seen.workload.is_followed
+        return seen.workload is not None and not seen.workload.is_generation_observed
     return name not in seen.statuses and pod.unready_s < limits.START_S
 
 
@@ -108,8 +108,8 @@ def _renew_first(seen: Observed) -> Plan:
     """Give the first pod a new disk. On the old one its member waits to be added, and never bootstraps the cluster."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
-    if pod is None or claim is None or pod.running_s < limits.FOUNDING_S:
-        return Plan(waiting=f"{seen.names.pod(0)} founds the cluster")
+    if pod is None or claim is None or pod.running_s < limits.BOOTSTRAP_S:
+        return Plan(waiting=f"{seen.names.pod(0)} bootstraps the cluster")
     # A user may have created this claim. The member cannot tell, because it sees only its own directory.
     if not claim.is_labelled:
         text = (
@@ -117,4 +117,4 @@ def _renew_first(seen: Observed) -> Plan:
             f"delete it, then {pod.name}; otherwise create the cluster under another name"
         )
         return Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
-    return Plan(RenewBlankDisk(Victim(pod.name, pod.uid, claim.name, claim.uid)))
+    return Plan(RenewBlankDisk(FenceTarget(pod.name, pod.uid, claim.name, claim.uid)))

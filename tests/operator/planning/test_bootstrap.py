@@ -21,7 +21,7 @@ def made_again() -> Observed:
     """A cluster that serves, and a resource that was made again and does not know of it."""
     world = World("a")
     settle(world, GOAL)
-    return replace(world.observe(), founded_uid=0, recorded={})
+    return replace(world.observe(), bootstrapped_uid=0, recorded={})
 
 
 def with_claims_deleted(seen: Observed) -> Observed:
@@ -49,7 +49,7 @@ def test_there_is_no_advice_to_delete_disks_before_their_members_could_answer(ma
     starting = tuple(replace(pod, ready=False, unready_s=5.0) for pod in made_again.pods)
     silent = replace(made_again, membership=None, statuses={}, identities={}, pods=starting)
     told = make_plan(GOAL, silent).waiting
-    assert told == "finds out what is on data-orders-0, data-orders-1, data-orders-2"
+    assert told == "inspecting data-orders-0, data-orders-1, data-orders-2"
     late = tuple(replace(pod, unready_s=limits.START_S) for pod in starting)
     assert "delete the claims" in make_plan(GOAL, replace(silent, pods=late)).waiting
 
@@ -94,14 +94,14 @@ def test_a_disk_that_was_here_before_the_cluster_is_deleted_only_if_it_was_a_mem
         seen = replace(
             seen,
             claims={**seen.claims, claim.name: replace(claim, is_labelled=is_ours)},
-            pods=tuple(replace(pod, running_s=limits.FOUNDING_S) for pod in seen.pods),
+            pods=tuple(replace(pod, running_s=limits.BOOTSTRAP_S) for pod in seen.pods),
         )
         plan = make_plan(GOAL, seen)
         steps.append(plan.step)
         if isinstance(plan.step, RenewBlankDisk):
             break
         if plan.step is not None:
-            world.carry_out(plan.step)
+            world.execute_step(plan.step)
     assert isinstance(steps[-1], RenewBlankDisk) == is_ours
     if not is_ours:
         assert plan.refusal is Refusal.FOREIGN_DISK

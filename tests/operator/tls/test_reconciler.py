@@ -13,7 +13,7 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Metrics
 from sybline_operator.planning.observation import MemberSeen, MembershipSeen, Observed, PodSeen, WorkloadSeen
-from sybline_operator.tls.upkeep import Upkeep, authorities_to_hold_by
+from sybline_operator.tls.reconciler import CertificateReconciler, verifying_authorities
 from tests.operator.api_stub import Answer, ApiStub
 from tests.operator.desired import NAMES, wanted
 from tests.operator.tls_world import BELOW, ROOT, through
@@ -56,7 +56,7 @@ def rotate(kube: Kube, pod: PodSeen, *members: MemberSeen, replicas: int = 1) ->
     for minutes in range(0, 20, 3):
         now = datetime.fromisoformat(NOW) + timedelta(minutes=minutes)
         asked = wanted(tls={"rotateCA": "please"} if minutes else {})
-        upkeep = Upkeep(api, asked, tell, now=now, before={}, may_write=True)
+        upkeep = CertificateReconciler(api, asked, tell, now=now, before={}, may_write=True)
         upkeep.prepare()
         report = upkeep.finish(seen)
     assert report.status is not None
@@ -80,7 +80,7 @@ def test_a_new_ca_does_not_wait_for_a_pod_that_starts_again_and_again_but_names_
 )
 def test_a_new_ca_waits_for_a_member_that_may_run(kube: Kube, pod: PodSeen, member: MemberSeen) -> None:
     phase, rests = rotate(kube, pod, member)
-    assert phase.startswith("Waits until every member trusts the new CA: orders-0 (")
+    assert phase.startswith("Waiting until every member trusts the new CA: orders-0 (")
     assert rests is pod.is_lost, "a node that comes back is news, which wakes a reconcile"
 
 
@@ -92,7 +92,7 @@ def test_no_member_is_asked_in_plain_text_while_no_certificate_is_in_force(kube:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     now = datetime.fromisoformat(NOW)
-    upkeep = Upkeep(api, wanted(), tell, now=now, before={}, may_write=True)
+    upkeep = CertificateReconciler(api, wanted(), tell, now=now, before={}, may_write=True)
     assert upkeep.new_admin(["127.0.0.1:2221"], Credentials("sybline", "secret")) is None
 
 
@@ -102,7 +102,7 @@ def test_pods_get_plain_pem_in_place_of_what_an_earlier_operator_copied_from_a_u
     path = f"/api/v1/namespaces/{NAMES.namespace}/secrets/{NAMES.tls_secret}"
 
     def reconcile() -> dict[str, str]:
-        upkeep = Upkeep(api, wanted(), tell, now=datetime.fromisoformat(NOW), before={}, may_write=True)
+        upkeep = CertificateReconciler(api, wanted(), tell, now=datetime.fromisoformat(NOW), before={}, may_write=True)
         upkeep.prepare()
         upkeep.finish(Observed(NAMES, WorkloadSeen(1, {}, "", "1Gi"), (PENDING,), None))
         return dict(kube.objects[path]["data"])
@@ -118,6 +118,6 @@ def test_a_certificate_is_verified_by_the_cas_in_force_until_its_new_intermediat
     in_force = through(0, BELOW, trusting=(ROOT,))
     given = through(0, trusting=(BELOW,))
     assert given.leaf == in_force.leaf
-    assert authorities_to_hold_by(given, in_force) == in_force.authorities
+    assert verifying_authorities(given, in_force) == in_force.authorities
     follows = given.trusting(given.authorities | in_force.authorities)
-    assert authorities_to_hold_by(given, follows) == given.authorities
+    assert verifying_authorities(given, follows) == given.authorities
