@@ -146,7 +146,7 @@ class Names:
         return claim.removeprefix("data-")
 
     def ordinal(self, pod: str) -> int | None:
-        """Return the ordinal in a pod's name, or None if not a pod of this cluster."""
+        """Return the ordinal in a pod's name, or None if it is not a pod of this cluster."""
         prefix, dash, number = pod.rpartition("-")
         if prefix != self.stateful_set or not dash or not number.isdecimal():
             return None

@@ -75,7 +75,7 @@ def wait_for_offer(life: Life) -> Json:
             return False
         conditions = {c["type"]: c for c in status["conditions"]}
         assert conditions["QuorumHealthy"]["reason"] == "QuorumLost", conditions
-        assert "1 of 3 voters answers, 2 are needed" in conditions["QuorumHealthy"]["message"]
+        assert "1 of 3 voters responds, 2 are needed" in conditions["QuorumHealthy"]["message"]
         assert conditions["Available"]["status"] == "False", conditions
         return True
 

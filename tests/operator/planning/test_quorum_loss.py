@@ -188,7 +188,7 @@ def test_members_that_serve_and_only_do_not_answer_the_operator_are_reported_as_
     loss = recovery.assess(unreached)
     assert loss is not None
     assert not loss.is_offered
-    assert "no member responds to the operator" in loss.text
+    assert "none responds to the operator" in loss.text
     wish = Goal(3, "a")
     _, found = describe(unreached, make_plan(wish, unreached), wish, generation=1)
     assert {fact.type: fact.is_true for fact in found}["Available"], "clients are served"

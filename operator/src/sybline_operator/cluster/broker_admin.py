@@ -61,7 +61,7 @@ class BrokerAdmin(Protocol):
         """Return the identity of the disk at a peer address, or None if no member responds there."""
 
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
-        """Return the status of the member at the client address "host:port", or None if no answer."""
+        """Return the status of the member at the client address "host:port", or None if it does not respond."""
 
     def may_stop(self, member: int) -> StopVerdict: ...
 
@@ -130,7 +130,7 @@ class GrpcAdmin:
         return IdentitySeen(answer.id, answer.name, answer.cluster_uid)
 
     def member_status(self, pod_address: str) -> MemberStatusSeen | None:
-        """Return the status of the member at the client address "host:port", or None if no answer.
+        """Return the status of the member at the client address "host:port", or None if it does not respond.
 
         A session is valid at every member. Without a leader no login is possible; then the member accepts the first
         administrator from its own settings.

@@ -317,7 +317,7 @@ def _placed(found: MemberTls, name: str, seen: Observed) -> MemberTls:
 def _is_gone(name: str, seen: Observed) -> bool:
     """Return whether no process runs in the member's pod, or only one that its kubelet will end.
 
-    A pod on an unreachable node may continue running, cut off from the other members. It comes back unchanged, unless
+    A pod on an unreachable node may keep running, cut off from the other members. It comes back unchanged, unless
     it is being deleted.
     """
     pod, membership = seen.pod_named(name), seen.membership
