@@ -309,7 +309,7 @@ def _unknown(seen: Observed, name: str, member: int = 0, known: Recorded | None 
 
 
 def _place(seen: Observed, member: int, name: str) -> Json:
-    """Return the columns about the pod, the program and the disk of a member."""
+    """Return the status fields about a member's pod, version and disk."""
     pod = seen.pod_named(name)
     status = seen.own_status(member, name)
     return {

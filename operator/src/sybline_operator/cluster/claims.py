@@ -78,9 +78,9 @@ def recorded(status: Mapping[str, Any]) -> dict[int, Recorded]:
 
 
 def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ClaimSeen, size: str) -> str:
-    """Return why a claim may not grow, or "" if it may.
+    """Return why a claim cannot be expanded, or "" if it can.
 
-    A dry run asks the storage class, quotas and policies, and needs no permission to read storage classes.
+    A dry run checks the StorageClass, quotas and policies, and needs no permission to read StorageClasses.
     """
     try:
         api.patch("v1", "PersistentVolumeClaim", names.namespace, claim.name, growth(claim.uid, size), dry_run=True)

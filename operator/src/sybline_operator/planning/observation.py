@@ -1,4 +1,4 @@
-"""The observed state of one cluster, as data. It is read again forevery reconcile.
+"""The observed state of one cluster, as data. Every reconcile reads it afresh.
 
 `None` means that a value is not known, never that the thing does not exist.
 """
@@ -310,7 +310,7 @@ class Observed:
         return learner.healthy or (pod is not None and not pod.is_lost and pod.unready_s < limits.STUCK_S)
 
     def is_claim_deleting(self, pod: str) -> bool:
-        """Return whether the claim of a pod was deleted. The disk is deleted when the pod ends."""
+        """Return whether a pod's claim was deleted, so that its disk disappears when the pod terminates."""
         claim = self.claims.get(self.names.claim_of(pod))
         return claim is not None and claim.deleting
 

@@ -49,7 +49,7 @@ class PendingRestart:
     may_restart: bool
     may_repair: bool  # pods that cannot run may be replaced in any case
     affects_scheduling: bool  # the changes may affect which nodes can run the pods
-    next_window: datetime | None  # None: a window is open, or there are none
+    next_window: datetime | None  # None if a window is open, or there are no windows.
 
     def waits_for(self) -> str:
         """Return a sentence about what the restart waits for."""

@@ -29,9 +29,9 @@ class Trouble:
 
 
 def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) -> list[Trouble]:
-    """Return all problems, the worst first. There are none if the cluster is as the spec wants it.
+    """Return all problems, the worst first. The list is empty if the cluster is in the desired state.
 
-    `may_share_nodes`: the spec asks for no spread over nodes.
+    `may_share_nodes` means that the spec disables spreading over nodes.
     """
     found = [
         *([Trouble(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
@@ -146,7 +146,7 @@ def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
 
 
 def _fewer_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
-    """Yield that fewer losses are tolerated than `replicas` promises. Call it if no other trouble explains this."""
+    """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
     if seen.membership is None or tolerance(seen).disks >= promised(replicas):
         return
     text = f"{len(seen.voters)} of {replicas} members vote: the others are joining, see status.members"

@@ -44,7 +44,7 @@ class Memo:
 
 
 async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity: str) -> None:
-    """Watch these namespaces until SIGTERM; all if none is given. Raise the error that ends kopf."""
+    """Watch these namespaces, or all if none is given, until SIGTERM. Errors that stop kopf propagate."""
     memo = Memo(queue)
     # Start it before kopf, which cancels the tasks that start later.
     in_time = asyncio.create_task(_exit_if_stuck(memo.is_over), name="ends in time")

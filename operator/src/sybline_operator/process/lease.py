@@ -61,7 +61,7 @@ class Lease:
         return _now_s() < self._held_until_s
 
     def check(self) -> None:
-        """Raise NotActing unless the Lease is held right now."""
+        """Raise NotLeaseHolderError unless the Lease is held right now."""
         if not self.is_held:
             raise NotLeaseHolderError
 

@@ -111,7 +111,7 @@ class ReconcileQueue:
         return {key: now_s - entry.succeeded_s for key, entry in list(self._entries.items())}
 
     def age_s(self) -> float:
-        """Return the seconds since any reconcile succeeded; 0: the queue is empty."""
+        """Return the seconds since any reconcile succeeded, or 0 if the queue is empty."""
         return min(self.ages_s().values(), default=0.0)
 
     def _ended(self, task: asyncio.Task[None]) -> None:

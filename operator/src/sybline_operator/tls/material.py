@@ -1,4 +1,4 @@
-"""The TLS material in a Secret, as values: a certificate, its key, and the CAs beside it. Pure.
+"""Parses the TLS material in a Secret: a certificate, its key, and the trusted CAs. Pure.
 
 Everything is parsed and encoded again, so that members and clients get plain PEM even if a user edited the Secret.
 Reading does not check times and names, because the operator must understand an expired certificate, too. `checking`
@@ -47,7 +47,7 @@ class Ca:
 
 @dataclass(frozen=True, slots=True)
 class Material:
-    """A certificate with its key, and the CAs beside it."""
+    """A certificate with its key, and the trusted CAs."""
 
     certificate: bytes = field(repr=False)  # PEM as we encode it, the leaf first, then intermediates
     key: bytes = field(repr=False)  # PEM as we encode it

@@ -1,4 +1,4 @@
-"""Asks each member, at its own address, which certificate it serves and which CAs it trusts.
+"""Probes each member at its own address for the certificate that it serves and the CAs that it trusts.
 
 A handshake with the client port shows the certificate there; it must be valid by the given CAs alone. The member's
 metrics, over a second verified connection, name the certificate for other members and the trusted CAs. They describe
