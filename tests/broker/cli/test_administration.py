@@ -33,7 +33,7 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
     shown = json.loads((await typed("queues set-limits orders --messages 5 --output json"))[1])
     assert shown["limits"] == {"messages": 5, "bytes": 0, "deliveries": 1}, "the limits that are not named stay"
     assert yaml.safe_load((await typed("queues show orders --output yaml"))[1])["limits"] == shown["limits"]
-    assert "come back; rejected ones go to orders-dlq" in (await typed("queues set-limits orders --deliveries 0"))[1]
+    assert "requeued; rejected ones go to orders-dlq" in (await typed("queues set-limits orders --deliveries 0"))[1]
     assert await typed("queues purge orders") == (
         2,
         "sybline: Messages in the queue: 1, of which 0 are leased. "
@@ -180,7 +180,7 @@ async def test_access_lists_are_added_to_and_never_emptied_by_accident(api: Api,
     await api.add_user("ann", "PRODUCER")
     await typed("users remove shop --yes")
     assert (await typed("queues allow orders --publish ann"))[0] == 0, "a user on the list was deleted"
-    assert await typed("queues allow orders --anyone") == (0, "as the roles say")
+    assert await typed("queues allow orders --anyone") == (0, "decided by roles")
 
 
 async def test_roles_and_sessions_are_shown_and_changed(api: Api, typed: Typed) -> None:

@@ -73,7 +73,7 @@ async def test_what_is_not_in_force_is_logged_at_the_start_and_when_a_change_las
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]
-    monkeypatch.setattr(common, "_TELL_S", 0)
+    monkeypatch.setattr(common, "_CHECK_S", 0)
 
     def find() -> tuple[str, ...]:
         if not looks:

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from sybline.api.error_texts import CallError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.cli.results import Shown, _format
-from sybline.definitions.applying import look, plan_changes
+from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.file import parse_text
 from sybline.definitions.model import Definitions
 from sybline.definitions.own_client import OwnClient
@@ -144,7 +144,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
 
 
 async def export(api: Api, output: str) -> Definitions:
-    content = (await look(log_in(api, "mover").call, password_hashes=True)).as_content()
+    content = (await fetch_definitions(log_in(api, "mover").call, password_hashes=True)).as_content()
     return parse_text("export", _format(Shown(content, ""), output).encode(), bytes)
 
 

@@ -1,6 +1,6 @@
-"""The audit log: a line for each change that an administrator asks for, and for each reading of password hashes.
+"""The audit log: one line for each administrative change, and for each read of password hashes.
 
-Publishing, consuming and logins have no line.
+Publishing, consuming and logins are not audited.
 """
 
 from collections.abc import Sequence
@@ -38,8 +38,8 @@ _AUDITED: Final = frozenset(
         commands.ChooseSettings,
     }
 )
-# The fields that the audit log shows. None of them has a password.
-_SHOWN: Final = (
+# The fields of commands that are logged as they are. None of them contains a password.
+_LOGGED_FIELDS: Final = (
     "name",
     "queue",
     "target",
@@ -55,13 +55,13 @@ _SHOWN: Final = (
 
 
 def note_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> None:
-    """Write the user, the change, the client's address, and whether the change was refused."""
+    """Log the user, the change, the client's address, and the reason if the change was rejected."""
     if type(command) not in _AUDITED:
         return
-    changed = {name: value for name in _SHOWN if (value := getattr(command, name, None))}
+    changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
     outcome = {"refused": reply.reason.value} if isinstance(reply, Refused) else {}
-    _note(call, type(command).__name__, **changed, **outcome)
+    _write_line(call, type(command).__name__, **changed, **outcome)
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, int]:
@@ -75,9 +75,9 @@ def _describe_queue(command: commands.AnyCommand) -> dict[str, int]:
 
 
 def note_password_hashes(call: Call, usernames: Sequence[str]) -> None:
-    """Write that a caller got the password hashes of these users."""
-    _note(call, "ReadPasswordHashes", usernames=usernames)
+    """Log that a caller read the password hashes of these users."""
+    _write_line(call, "ReadPasswordHashes", usernames=usernames)
 
 
-def _note(call: Call, action: str, **facts: object) -> None:
-    log.info("administered", action=action, by=call.caller.user, source=call.source(), **facts)
+def _write_line(call: Call, action: str, **fields: object) -> None:
+    log.info("administered", action=action, by=call.caller.user, source=call.source(), **fields)

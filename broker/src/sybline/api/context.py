@@ -31,29 +31,29 @@ class CallMetrics(Protocol):
 
 
 class SettingSource(Enum):
-    """Where the value in force comes from."""
+    """Where the effective value of a setting comes from."""
 
-    MEMBER = "member"  # each member's own configuration, because some members know no common settings
+    MEMBER = "member"  # each member's own configuration, because some members predate cluster settings
     LEADER = "leader"
     ADMINISTRATOR = "administrator"
 
 
 @dataclass(frozen=True, slots=True)
 class CommonSetting:
-    """A setting that is the same on all members. Values are text as in a configuration file; "": none."""
+    """A cluster-wide setting. Values are text as in a configuration file, and empty if the setting is unset."""
 
     name: str
-    value: str  # in force
+    value: str  # the effective value
     own: str  # in the configuration of this member
     source: SettingSource
 
 
 class WrongSetting(Exception):
-    """A common setting cannot have this value. The text names the allowed ones."""
+    """The value of a cluster-wide setting is invalid. The message names the allowed values."""
 
 
 class SettingsOfCluster(Protocol):
-    """The settings that are the same on all members. Each may change while the member runs."""
+    """The cluster-wide settings. Each may change while the member runs."""
 
     def token_ms(self) -> int: ...
 
@@ -68,37 +68,37 @@ class SettingsOfCluster(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class CertificateInUse:
-    """A certificate that this member shows to new connections."""
+    """A certificate that this member presents to new connections."""
 
     usage: str  # "clients" or "peers"
-    left_s: float  # below 0: it has ended
+    left_s: float  # negative once it has expired
     ends_soon: bool  # it should have been replaced by now
 
 
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
-    """Facts about this member that replication does not know."""
+    """The part of this member's status that the replication layer does not know."""
 
     version: str
-    not_ready_because: str  # "": it serves
+    not_ready_because: str  # empty if the member is ready
     log_bytes: int
     log_live_bytes: int
     disk_free_bytes: int
-    config_sha256: str = ""  # of the configuration file in force
+    config_sha256: str = ""  # of the applied configuration file
     settings_pending: tuple[str, ...] = ()  # keys that wait for a restart
     settings_refused_because: str = ""
-    short_of: tuple[str, ...] = ()  # resources that are almost used up, by name
+    short_of: tuple[str, ...] = ()  # the names of the resources with an alarm
     session_store_unreachable_because: str = ""
-    settings_outweighed: tuple[str, ...] = ()  # what the cluster has instead of this member's configuration
-    certificates: tuple[CertificateInUse, ...] = ()  # none without TLS
+    settings_outweighed: tuple[str, ...] = ()  # this member's settings that the cluster overrides
+    certificates: tuple[CertificateInUse, ...] = ()  # empty without TLS
 
 
 @dataclass(frozen=True, slots=True)
 class ApiParts:
-    """Everything the methods need."""
+    """The dependencies of the API's handlers."""
 
     log: ReplicatedLog
-    # Returns the current state machine. An image from the leader replaces it, so do not keep it.
+    # Returns the current state machine. Installing a snapshot replaces it, so do not keep a reference.
     machine: Callable[[], StateMachine]
     cluster_id: str
     hasher: PasswordHasher
@@ -108,17 +108,17 @@ class ApiParts:
     metrics: CallMetrics
     settings: SettingsOfCluster
     member_facts: Callable[[], MemberFacts]
-    election_s: float  # a member that was not heard for so long is not healthy
+    election_s: float  # a member that has been silent for this long is unhealthy
     # Returns the first administrator's name and password from the settings. It reads a file.
     first_admin: Callable[[], tuple[str, str] | None] = lambda: None
     # The same password as release 0.1.0 may have hashed it, if it has white space around it in the settings.
     earlier_admin_passwords: tuple[str, ...] = ()
     # Returns whether clients know one address for all members. This may change while the member runs.
     has_shared_address: Callable[[], bool] = lambda: False
-    stored_sessions: "StoredSessions | None" = None  # None: all sessions are in the log
-    has_audit_log: bool = True  # False: the changes are made to no real cluster
+    stored_sessions: "StoredSessions | None" = None  # None if all sessions are in the log
+    has_audit_log: bool = True  # false for in-memory clusters
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
-    # Larger requests are read up to this size, only to be refused with a reason.
+    # Larger requests are read up to this size, so that they can be rejected with a reason.
     refused_request_bytes_max: int = limits.REFUSED_REQUEST_BYTES_MAX
 
     @property

@@ -1,4 +1,4 @@
-"""What the API needs for a cluster of one member in memory: for tests of users, and to try changes out."""
+"""The API's dependencies for a one-member cluster in memory, which `sybline.testing` and dry runs use."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ FOREVER_MS: Final = 10**12
 
 
 def build_lone_parts(log: LoneLog, clock: Clock, hasher: PasswordHasher, settings: SettingsOfCluster) -> ApiParts:
-    """Return the parts. Nothing is measured, and no change is noted in the audit log."""
+    """Return the API's dependencies, without metrics and without an audit log."""
     return ApiParts(
         log=log,
         machine=lambda: log.machine,
@@ -34,7 +34,7 @@ def build_lone_parts(log: LoneLog, clock: Clock, hasher: PasswordHasher, setting
 
 
 class FixedSettings:
-    """Settings with which nothing expires. New values are taken, and change nothing."""
+    """Settings under which nothing expires. New values are accepted and have no effect."""
 
     def token_ms(self) -> int:
         return FOREVER_MS
@@ -53,7 +53,7 @@ class FixedSettings:
 
 
 class _NoMetrics:
-    """Counts nothing."""
+    """Discards all metrics."""
 
     def grpc_started(self, path: str) -> None: ...
 

@@ -1,7 +1,7 @@
-"""The client for programs without asyncio, such as Django, Flask and scripts: `sybline.connect(…).blocking()`.
+"""The synchronous client, for Django, Flask and scripts: `sybline.connect(…).blocking()`.
 
-An event loop in a thread of its own does the work. All threads and greenlets of a program may share one broker; what
-they publish at the same time is batched.
+An event loop in a background thread does the work. All threads and greenlets of a program may share one broker;
+concurrent publishes are batched.
 """
 
 import atexit
@@ -28,17 +28,17 @@ if TYPE_CHECKING:
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 
-HANDED_BYTES_MAX: Final = 1024 * 1024  # to the loop's thread, before `send` asks whether there is room
+HANDED_BYTES_MAX: Final = 1024 * 1024  # bytes that `send` passes to the loop's thread between backpressure checks
 
 
 class BlockingPublisher:
-    """A publisher for a block of code: it ends when everything is stored, or raises what went wrong."""
+    """A publisher for a `with` block. Leaving the block waits for all confirms, or raises the first error."""
 
     def __init__(self, loop: LoopThread, publisher: Publisher, broker: "BlockingBroker") -> None:
         self._loop = loop
         self._publisher = publisher
-        self._broker = broker  # a broker that nothing refers to closes
-        self._handed_bytes = 0  # since there was room
+        self._broker = broker  # keeps the broker from being collected, which would close it
+        self._handed_bytes = 0  # since the last backpressure check
 
     def send(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> None:
         """Buffer a message, and wait only while the buffer is full. `flush` and `close` raise later errors."""
@@ -54,11 +54,11 @@ class BlockingPublisher:
         self._loop.call(partial(_put, self._publisher, key, body, headers))
 
     def flush(self, *, timeout: float | None = None) -> None:
-        """Return once everything that was sent is stored, or raise the first error, as `Publisher.flush` does."""
+        """Wait until all sent messages are confirmed, or raise the first error. See `Publisher.flush`."""
         self._loop.run(self._publisher.flush, timeout=timeout)
 
     def close(self) -> None:
-        """Take no further message, flush, and end the stream."""
+        """Stop accepting messages, flush, and close the stream."""
         if not self._loop.is_inherited:
             self._loop.run(self._publisher.close)
 
@@ -124,9 +124,10 @@ def _flush_all() -> None:
 
 
 class BlockingBroker(compat.BrokerAliases):
-    """A cluster, whichever member answers. Use it as a context, or close it.
+    """A synchronous connection to a cluster, with automatic failover. Use it in a `with` block, or call `close`.
 
-    Its calls are those of `Broker`, which documents their parameters. In a child process it connects anew by itself.
+    Its methods are those of `Broker`, which documents their parameters. After a fork, the child process reconnects
+    automatically.
     """
 
     def __init__(self, broker: "Broker") -> None:
@@ -167,7 +168,7 @@ class BlockingBroker(compat.BrokerAliases):
 
     @property
     def is_connected(self) -> bool:
-        """Return whether a member with a leader responded to the latest attempt. It never blocks, so probes may ask."""
+        """Whether the latest attempt reached a member that has a leader. It never blocks, so it suits health probes."""
         if self._is_closed:
             return False
         if forks.check() not in self._runtimes:
@@ -215,11 +216,11 @@ class BlockingBroker(compat.BrokerAliases):
         self._loop.run(self._here.publish_many, key, to_batch(bodies), headers, timeout=timeout)
 
     def publisher(self) -> BlockingPublisher:
-        """Return a publisher that sends without waiting: `with broker.publisher() as orders`."""
+        """Return a publisher that does not wait for each confirm: `with broker.publisher() as orders`."""
         return BlockingPublisher(self._loop, self._here.publisher(), self)
 
     def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> BlockingConsumer:
-        """Return the messages of a queue, as they come, as `Broker.consume` does."""
+        """Return a consumer of a queue. See `Broker.consume`."""
         consumer = self._here.consume(queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes)
         return BlockingConsumer(self._loop, consumer, self)
 
@@ -236,19 +237,19 @@ class BlockingBroker(compat.BrokerAliases):
         self._loop.run(self._here.create_queue, name, key=key, dead_letters=dead_letters, timeout=timeout, **options)
 
     def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
-        """Delete a queue and all its messages, if there is one."""
+        """Delete a queue and all its messages. It is not an error if the queue does not exist."""
         self._loop.run(self._here.delete_queue, name, timeout=timeout)
 
     def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Let a queue have the messages of a further routing key, too."""
+        """Bind a queue to another routing key."""
         self._loop.run(self._here.bind, queue, key, timeout=timeout)
 
     def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Undo `bind`."""
+        """Remove a binding. The last binding of a queue cannot be removed."""
         self._loop.run(self._here.unbind, queue, key, timeout=timeout)
 
     def purge(self, queue: str, *, timeout: float | None = None) -> int:
-        """Remove the messages of a queue but for those that consumers hold, and return their number."""
+        """Delete all messages of a queue except unacked ones, and return how many were deleted."""
         return self._loop.run(self._here.purge, queue, timeout=timeout)
 
     def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
@@ -256,7 +257,7 @@ class BlockingBroker(compat.BrokerAliases):
         return self._loop.run(self._here.queue_info, queue, timeout=timeout)
 
     def close(self) -> None:
-        """Send what is buffered, end all consumers, log out, and close the connection.
+        """Flush buffered messages, stop all consumers, log out, and close the connection.
 
         In a child process, this leaves the parent's connection alone.
         """

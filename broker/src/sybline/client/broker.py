@@ -1,4 +1,4 @@
-"""The functions that programs use: `connect`, and a broker to publish to and consume from."""
+"""The public entry points of the client: `connect` and `Broker`."""
 
 import asyncio
 import os
@@ -40,10 +40,10 @@ _KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_
 
 
 class Broker(compat.BrokerAliases):
-    """A cluster, whichever member answers. Await it or use it as a context, and close it.
+    """A connection to a cluster, with automatic failover between its members.
 
-    Each call has a `timeout`: the seconds for the whole call, with its retries. None stands for the broker's timeout.
-    When it has passed, the call raises `UnavailableError`.
+    Use it with `async with`, or await it and call `close`. Each call takes a `timeout` in seconds for the whole call,
+    including retries; None means the timeout given to `connect`. When it expires, the call raises `UnavailableError`.
     """
 
     @compat.accepts("patience_s")
@@ -69,13 +69,16 @@ class Broker(compat.BrokerAliases):
 
     @property
     def is_connected(self) -> bool:
-        """Return whether a member with a leader responded to the latest attempt. It does no I/O, so probes may ask."""
+        """Whether the latest attempt reached a member that has a leader. It does no I/O, so it suits health probes."""
         connection = self._connection
         is_usable = not (connection.is_closed or connection.is_login_rejected or connection.is_inherited)
         return is_usable and connection.status.is_connected
 
     async def open(self, *, timeout: float | None = None) -> "Broker":
         """Log in and return this broker, as `await broker` does. If the login fails, the broker is closed.
+
+        Args:
+            timeout: Seconds for the whole call.
 
         Raises:
             AuthenticationError: the user name or the password is wrong.
@@ -88,7 +91,11 @@ class Broker(compat.BrokerAliases):
         return self
 
     async def ping(self, *, timeout: float | None = None) -> None:
-        """Return once the cluster has responded to a call that needs its leader."""
+        """Return once the cluster has responded to a call that needs its leader.
+
+        Args:
+            timeout: Seconds for the whole call.
+        """
         await self._call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(), timeout)
 
     async def publish(
@@ -108,7 +115,7 @@ class Broker(compat.BrokerAliases):
             headers: Strings or bytes by name, which consumers get with the body.
             timeout: Seconds for the whole call.
             idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
-                may be repeated after any error. Such a message is not batched, and cannot have headers.
+                may be retried after any error. Such a message is not batched, and cannot have headers.
 
         Raises:
             PublishError: the message was rejected, for instance because no queue has this routing key.
@@ -148,19 +155,19 @@ class Broker(compat.BrokerAliases):
         await self._publisher.publish_many(key, bodies, headers, timeout=timeout)
 
     def publisher(self) -> "SendingPublisher":
-        """Return a publisher that sends without waiting: `async with broker.publisher() as orders`."""
+        """Return a publisher that does not wait for each confirm: `async with broker.publisher() as orders`."""
         publisher = SendingPublisher(self)
         self._resources.publishers.add(publisher)
         return publisher
 
     def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> Consumer:
-        """Return the messages of a queue, as they come. Several consumers share the queue.
+        """Return a consumer of a queue. Several consumers of one queue share its messages.
 
         Args:
-            queue: Its name.
-            prefetch: How many unacked messages the consumer may hold. Default: as many as the program handles in a
-                twentieth of a second, or works on at a time, up to 100.
-            prefetch_bytes: No further message comes while the unacked ones have so many bytes. 0: no such limit.
+            queue: The name of the queue.
+            prefetch: Maximum number of unacked messages. By default it adapts to about 50 ms of work, or to the number
+                of messages that the program processes concurrently, up to 100.
+            prefetch_bytes: Delivery pauses while the unacked messages total this many bytes. 0 means no limit.
         """
         if prefetch is not None:
             check_prefetch(prefetch, least=1)
@@ -210,7 +217,12 @@ class Broker(compat.BrokerAliases):
         await declare_queue(call, name, key or name, requested, dead_letters=dead_letters)
 
     async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
-        """Delete a queue and all its messages, if there is one."""
+        """Delete a queue and all its messages. It is not an error if the queue does not exist.
+
+        Args:
+            name: The name of the queue.
+            timeout: Seconds for the whole call.
+        """
         try:
             await self._call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=name), timeout)
         except BrokerError as error:
@@ -218,23 +230,44 @@ class Broker(compat.BrokerAliases):
                 raise
 
     async def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Let a queue have the messages of a further routing key, too. Each message enters all queues of its key."""
+        """Bind a queue to another routing key. A message is copied to every queue that is bound to its key.
+
+        Args:
+            queue: The name of the queue.
+            key: The routing key.
+            timeout: Seconds for the whole call.
+        """
         await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Undo `bind`."""
+        """Remove a binding. The last binding of a queue cannot be removed.
+
+        Args:
+            queue: The name of the queue.
+            key: The routing key.
+            timeout: Seconds for the whole call.
+        """
         await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def purge(self, queue: str, *, timeout: float | None = None) -> int:
-        """Remove the messages of a queue but for those that consumers hold, and return their number."""
-        answer = await self._call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name=queue, all=True), timeout)
-        return int(answer.purged)
+        """Delete all messages of a queue except unacked ones, and return how many were deleted.
+
+        Args:
+            queue: The name of the queue.
+            timeout: Seconds for the whole call.
+        """
+        response = await self._call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name=queue, all=True), timeout)
+        return int(response.purged)
 
     async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
         """Return the message counts and the limits of a queue.
 
+        Args:
+            queue: The name of the queue.
+            timeout: Seconds for the whole call.
+
         Raises:
-            BrokerError: there is no such queue.
+            BrokerError: with the reason `QUEUE_NOT_FOUND`, if the queue does not exist.
         """
         found = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue), timeout)).queue
         options, counts = QueueOptions.from_limits(found.limits), found.counts
@@ -249,11 +282,11 @@ class Broker(compat.BrokerAliases):
         return self._timeout if timeout is None else check_timeout(timeout)
 
     def blocking(self) -> BlockingBroker:
-        """Return this broker for a program without asyncio: `with sybline.connect(…).blocking() as broker`."""
+        """Return a synchronous version of this broker: `with sybline.connect(…).blocking() as broker`."""
         return BlockingBroker(self)
 
     async def close(self) -> None:
-        """Send what is buffered, end all consumers, log out, and close the connection.
+        """Flush buffered messages, stop all consumers, log out, and close the connection.
 
         Raises:
             BrokerError: a message passed to a publisher's `send` was not confirmed, and nothing has raised that yet.
@@ -278,11 +311,11 @@ class Broker(compat.BrokerAliases):
 
 
 class SendingPublisher(Publisher):
-    """A publisher for a block of code: it ends when everything is stored, or raises what went wrong."""
+    """A publisher for an `async with` block. Leaving the block waits for all confirms, or raises the first error."""
 
     def __init__(self, broker: Broker) -> None:
         super().__init__(broker._connection, broker._timeout)
-        self._broker = broker  # a broker that nothing refers to closes
+        self._broker = broker  # keeps the broker from being collected, which would close it
 
     async def __aenter__(self) -> "SendingPublisher":
         return self
@@ -294,7 +327,7 @@ class SendingPublisher(Publisher):
 
 
 def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
-    """Return the exception for a call that rejected its message, as a stream would; None: the call itself failed."""
+    """Return the error that a stream would raise for a rejected message, or None if the call itself failed."""
     reason, text = read_reason(error), error.details() or ""
     if is_too_large(error):
         return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
@@ -303,7 +336,7 @@ def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
     return None
 
 
-_closing: set["asyncio.Task[None]"] = set()  # the loop alone would not keep them
+_closing: set["asyncio.Task[None]"] = set()  # the event loop holds only weak references to tasks
 
 
 def _abandon(resources: Resources, description: str) -> None:
@@ -339,12 +372,12 @@ def connect(
         username: Overrides the user of the URL. Default: "sybline".
         password: Overrides the password of the URL. Default: the variable SYB_PASSWORD.
         ca: A PEM file with the CAs of the members' certificates. It turns TLS on.
-        certificate: PEM files of a client certificate and its key, if members ask for one.
+        certificate: PEM files of a client certificate and its key, for mutual TLS.
         timeout: Seconds that a call may take, with its retries while no member is available. Default: 60. With 0, a
             call is not retried; with `math.inf`, it is retried for ever.
 
     Raises:
-        ValueError: an address or the URL is wrong, a file cannot be read or used, or there is no password.
+        ValueError: an address or the URL is invalid, a file cannot be read or used, or there is no password.
     """
     if certificate and ca is None:
         raise ValueError("a certificate needs ca=…, the CAs of the members' certificates: without it there is no TLS")

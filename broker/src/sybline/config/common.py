@@ -1,7 +1,7 @@
-"""The settings that are the same on all members: which values are in force, and where this member's own differ.
+"""Cluster-wide settings: their effective values, and where this member's own configuration differs.
 
-An administrator's choice outweighs the values that the leader took over from its configuration (ADR-0012). Until the
-members of a cluster know such settings, each goes by its own.
+A value set by an administrator overrides the one that the cluster adopted from the leader's configuration (ADR-0012).
+Until all members support cluster-wide settings, each uses its own configuration.
 """
 
 import asyncio
@@ -21,26 +21,26 @@ from sybline.state_machine.machine import StateMachine
 log = structlog.get_logger(__name__)
 
 COMMON_KEYS: Final = tuple(path for path, key in KEYS.items() if key.is_common)
-_TELL_S: Final = 60.0  # how often a member looks whether its configuration differs from the cluster
+_CHECK_S: Final = 60.0  # how often a member checks whether its configuration differs from the cluster
 
 
 class SettingsInForce:
-    """The common settings as this member has to use them."""
+    """The effective cluster-wide settings on this member."""
 
     def __init__(self, machine: Callable[[], StateMachine], own: Callable[[], Settings]) -> None:
         """`own` returns the member's own settings, which may change while it runs."""
         self._machine = machine
         self._own = own
-        self._made_from: tuple[CommonSettings, Settings] | None = None
-        self._made = own()
+        self._cache_key: tuple[CommonSettings, Settings] | None = None
+        self._cached = own()
 
     def _settings(self) -> Settings:
-        """Return this member's settings with the values of the cluster. This is asked for each fetch."""
+        """Return this member's settings with the cluster's values. The result is cached, as each fetch needs it."""
         common, own = self._machine().settings, self._own()
-        if self._made_from is None or self._made_from[0] is not common or self._made_from[1] is not own:
-            self._made = _with_common(own, common)
-            self._made_from = common, own
-        return self._made
+        if self._cache_key is None or self._cache_key[0] is not common or self._cache_key[1] is not own:
+            self._cached = _with_common(own, common)
+            self._cache_key = common, own
+        return self._cached
 
     # --- for the API ---
     def token_ms(self) -> int:
@@ -58,9 +58,9 @@ class SettingsInForce:
 
     def listed(self) -> list[CommonSetting]:
         """Return all common settings, by name."""
-        common, in_force, own = self._machine().settings, self._settings(), self._own()
+        common, effective, own = self._machine().settings, self._settings(), self._own()
         return [
-            CommonSetting(name, _text(in_force, name), _text(own, name), _find_source(common, name))
+            CommonSetting(name, _text(effective, name), _text(own, name), _find_source(common, name))
             for name in sorted(COMMON_KEYS)
         ]
 
@@ -70,15 +70,15 @@ class SettingsInForce:
 
     # --- for the member ---
     def to_adopt(self) -> tuple[tuple[str, str], ...]:
-        """Return the values that the cluster has to take over if this member leads it."""
+        """Return the values that the cluster must adopt if this member is the leader."""
         adopted, own = self._machine().settings.adopted, self._own()
         values = {name: _text(own, name) for name in COMMON_KEYS}
         return tuple((name, value) for name, value in values.items() if adopted.get(name) != value)
 
     def differences(self, *, leads: bool) -> tuple[str, ...]:
-        """Return a sentence for each of this member's own values that is not in force, with the command to change that.
+        """Describe each of this member's values that is overridden, with the command that changes that.
 
-        `leads`: this member leads, so only an administrator's choice can outweigh its values for longer than a moment.
+        If `leads` is true, only an administrator's values count, because the cluster is about to adopt the leader's.
         """
         return tuple(
             _describe(each)
@@ -88,23 +88,23 @@ class SettingsInForce:
 
 
 async def tell_differences(find: Callable[[], tuple[str, ...]]) -> None:
-    """Log for ever which values of this configuration are not in force: at the start, and when that changes.
+    """Log the overridden values of this member's configuration at startup and whenever they change. Never returns.
 
-    A changed file reaches the members at different times. So a later difference is logged only if it lasts for two
-    looks.
+    A changed file reaches the members at different times, so a later difference is logged only if two consecutive
+    checks find it.
     """
-    told: tuple[str, ...] = ()
+    logged: tuple[str, ...] = ()
     before = find()
     while True:
         now = find()
-        if now == before != told:
-            told = now
+        if now == before != logged:
+            logged = now
             if now:
                 log.warning("settings_outweighed", differences=list(now))
             else:
                 log.info("settings_agree_with_cluster")
         before = now
-        await asyncio.sleep(_TELL_S)
+        await asyncio.sleep(_CHECK_S)
 
 
 def check_value(name: str, text: str) -> str:
@@ -129,7 +129,7 @@ def _with_common(own: Settings, common: CommonSettings) -> Settings:
         if name in COMMON_KEYS:
             try:
                 values[name] = _parse(name, text)
-            except WrongSetting as error:  # a member of another release stored it, so this one goes by its own value
+            except WrongSetting as error:  # a member of another release stored it, so this one uses its own value
                 log.warning("cluster_setting_not_usable", problem=str(error))
     return with_values(own, values)
 

@@ -20,16 +20,16 @@ log = structlog.get_logger(__name__)
 
 DEVELOPMENT_PASSWORD: Final = "sybline"  # noqa: S105 - the settings demand another one outside development
 _CREATION_S: Final = 10.0
-# Hashing gives way to everything else on the machine, and each new attempt would begin from scratch.
+# Hashing runs at the lowest priority, and each new attempt would start from scratch.
 _HASHING_S: Final = 600.0
 _ADVICE: Final = (
-    "admin.username and admin.password made the first administrator when the cluster began, and change nothing later: "
-    "log in with the password in force and change it with ChangePassword, or correct the settings"
+    "admin.username and admin.password created the first administrator at bootstrap and have no effect later: "
+    "log in with the current password and change it with ChangePassword, or correct the settings"
 )
 
 
 class FirstAdministrator:
-    """The first administrator, as the settings of this member have it."""
+    """The first administrator, as configured on this member."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class FirstAdministrator:
         cluster: ReplicatedLog,
         machine: Callable[[], StateMachine],
     ) -> None:
-        """`earlier_passwords`: the forms in which release 0.1.0 may have read the password."""
+        """`earlier_passwords` are the forms in which release 0.1.0 may have read the password."""
         self._settings = settings
         self.earlier_passwords = earlier_passwords
         self._hasher = hasher
@@ -48,13 +48,13 @@ class FirstAdministrator:
         self._machine = machine
 
     def read(self) -> tuple[str, str] | None:
-        """Return name and password; None: the settings have no password.
+        """Return the user name and password, or None if no password is configured.
 
         The file may have changed since the start, because Kubernetes mounts a changed Secret again.
         """
         password = self._settings.password.get_secret_value()
         if self._settings.password_file is not None:
-            with contextlib.suppress(OSError):  # then the one from the start counts
+            with contextlib.suppress(OSError):  # fall back to the password read at startup
                 password = read_password_file(self._settings.password_file)
         return (self._settings.username, password) if password else None
 
@@ -82,7 +82,7 @@ class FirstAdministrator:
         return settings.password.get_secret_value() or DEVELOPMENT_PASSWORD
 
     async def compare(self) -> None:
-        """Warn if the password in the settings is not in force: the settings count only when the cluster begins."""
+        """Warn if the configured password is not the current one. The setting applies only at bootstrap."""
         known = await asyncio.to_thread(self.read)
         if known is None:
             return

@@ -7,13 +7,13 @@ from sybline.definitions.rehearsal import rehearse
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 
-async def look(call: Calling, *, password_hashes: bool = False) -> Definitions:
-    """Return the definitions of the cluster; `password_hashes`: with those of its users."""
+async def fetch_definitions(call: Calling, *, password_hashes: bool = False) -> Definitions:
+    """Return the definitions of the cluster, optionally with the password hashes of its users."""
     accounts = accounts_pb2
     queues = await list_all(call, "Queues.ListQueues", queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse())
     roles = await list_all(call, "Accounts.ListRoles", accounts.ListRolesRequest(), accounts.ListRolesResponse())
-    asked = accounts.ListUsersRequest(password_hashes=password_hashes)
-    users = await list_all(call, "Accounts.ListUsers", asked, accounts.ListUsersResponse())
+    request = accounts.ListUsersRequest(password_hashes=password_hashes)
+    users = await list_all(call, "Accounts.ListUsers", request, accounts.ListUsersResponse())
     return define(queues.queues, roles.roles, users, await call("ListSettings", admin_pb2.ListSettingsRequest()))
 
 
@@ -40,7 +40,7 @@ async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_d
         BadDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-    current = await look(call)
+    current = await fetch_definitions(call)
     plan = compare(current, wanted, delete=delete, caller=me.username)
     await rehearse(current, plan.changes, caller=None if is_dry_run else me.username)
     return plan

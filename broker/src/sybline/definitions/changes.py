@@ -103,7 +103,7 @@ def _show_names(names: Iterable[str]) -> str:
 
 
 def _show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
-    """Return the values that differ, such as `messages: 500 -> 600`; "": none does."""
+    """Return the values that differ, such as `messages: 500 -> 600`, or "" if all are equal."""
     pairs = ((key, old.get(key, "none"), new.get(key, "none")) for key in {**old, **new})
     return "; ".join(f"{key}: {before} -> {after}" for key, before, after in pairs if before != after)
 
@@ -122,12 +122,12 @@ def _change_roles(current: Mapping[str, Definition], wanted: Mapping[str, Defini
         request = accounts_pb2.PutRoleRequest(name=name, rights=asked)
         if name not in current:
             yield Change(f"create role {name}", "Accounts.PutRole", request)
-        elif differences := _show_differences(_show_rights(current[name]), _show_rights(rights)):
+        elif differences := _show_differences(_show_permissions(current[name]), _show_permissions(rights)):
             yield Change(f"replace role {name}", "Accounts.PutRole", request, differences)
 
 
-def _show_rights(rights: Definition) -> dict[str, str]:
-    """Return rights without differences that have no effect: order of names, repeated names, and empty lists."""
+def _show_permissions(rights: Definition) -> dict[str, str]:
+    """Return permissions in a normal form that ignores order, duplicates and empty lists."""
     return {
         f"{action} {verdict}": _show_names(names)
         for action, right in rights.items()
@@ -178,7 +178,7 @@ def _rank_restriction(change: Change) -> int:
 
 # --- queues ---
 def _change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    usual = QueueOptions.from_settings({**current.settings, **wanted.settings}).to_keys()
+    defaults = QueueOptions.from_settings({**current.settings, **wanted.settings}).to_keys()
     for name, given in wanted.queues.items():
         has = current.queues.get(name)
         if wanted.find_owner(name) is not None:
@@ -186,12 +186,12 @@ def _change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change
         elif has is not None and ((owner := current.find_owner(name)) or not has["routing_keys"]):
             # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
             _check_dead_letter_queue(name, given)
-            yield from _change_dead_letter_queue(name, has, given, current.queues[owner] if owner else usual)
+            yield from _change_dead_letter_queue(name, has, given, current.queues[owner] if owner else defaults)
         else:
-            queue = {**usual, **given, "routing_keys": [*dict.fromkeys(given.get("routing_keys") or [name])]}
+            queue = {**defaults, **given, "routing_keys": [*dict.fromkeys(given.get("routing_keys") or [name])]}
             yield from _create_queue(name, queue) if has is None else _change_queue(name, has, queue)
             if queue.get("dead_letters"):
-                yield from _follow_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
+                yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
 
 
 def _create_queue(name: str, queue: Definition) -> Iterator[Change]:
@@ -205,7 +205,9 @@ def _create_queue(name: str, queue: Definition) -> Iterator[Change]:
     yield from _change_access(name, {}, queue)
 
 
-def _follow_queue(name: str, owner: Definition, current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def _plan_dead_letter_queue(
+    name: str, owner: Definition, current: Definitions, wanted: Definitions
+) -> Iterator[Change]:
     """Yield the changes of the dead-letter queue of a queue in the file. Without an entry, it stays as it is."""
     has, given = current.queues.get(name, {}), wanted.queues.get(name)
     if not has and given is None:

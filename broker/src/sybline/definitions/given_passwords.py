@@ -1,6 +1,6 @@
-"""Finds users whose password is another one than in the definitions file, or in the file that it names for them.
+"""Detects users whose password differs from the one in the definitions, or in the password file that they name.
 
-Both count only when the user is created. So a changed one changes nothing, and the leader has to say so.
+Both apply only when the user is created. Editing them later has no effect, so the leader reports the difference.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ from sybline.state_machine.machine import StateMachine
 
 log = structlog.get_logger(__name__)
 
-LOOK_S: Final = 10.0  # how often a leader reads the files
+LOOK_S: Final = 10.0  # how often the leader reads the files
 
 
 class GivenPasswords:
-    """Compares the passwords of a member's definitions with those in force, while the member leads."""
+    """Compares the passwords in a member's definitions with the current ones, while the member is the leader."""
 
     def __init__(
         self,
@@ -39,32 +39,32 @@ class GivenPasswords:
         self._leads = leads
         self._machine = machine
         self._hasher = hasher
-        # By user: the password and the hash compared last, and whether they fit. A comparison takes as long as a login.
+        # By user: the last password and hash compared, and the result. A comparison takes as long as a login.
         self._compared: dict[str, tuple[str, PasswordHash, bool]] = {}
-        self.differences: tuple[str, ...] = ()  # a sentence for each user, with the way out
+        self.differences: tuple[str, ...] = ()  # a sentence for each user, with the remedy
 
     async def follow(self) -> None:
-        """Look for ever."""
+        """Check periodically. Never returns."""
         while True:
             if self._definitions is not None:
-                await self._look(self._definitions)
+                await self._check(self._definitions)
             await asyncio.sleep(LOOK_S)
 
-    async def _look(self, definitions: DefinitionsFile) -> None:
+    async def _check(self, definitions: DefinitionsFile) -> None:
         """Read the files again, because Kubernetes updates them when a Secret changes. Compare changed passwords."""
-        if not self._leads():  # the leader says it
+        if not self._leads():  # only the leader reports this
             self.differences = ()
             return
         found = []
         for user, defined in definitions.wanted.users.items():
-            is_same = self._is_hash_in_force(user, defined.get("password_hash"))
+            is_same = self._is_current_hash(user, defined.get("password_hash"))
             try:
                 if file := defined.get("password_file"):
                     password = await asyncio.to_thread(read_password, definitions.path, user, file)
-                    is_same = await self._is_in_force(user, password)
+                    is_same = await self._is_current_password(user, password)
             except BadDefinitions as error:
                 found.append(f"{error}; no member would start with this file")
-            except SyblineError as error:  # many logins wait; the next look tries again
+            except SyblineError as error:  # the hasher is busy with logins; the next check retries
                 log.info("password_file_not_compared", user=user, error=str(error))
                 return
             else:
@@ -75,7 +75,7 @@ class GivenPasswords:
                     )
         self.differences = tuple(found)
 
-    def _is_hash_in_force(self, user: str, text: str | None) -> bool:
+    def _is_current_hash(self, user: str, text: str | None) -> bool:
         """Return False if a user certainly has another password. A login replaces the hash of an earlier release."""
         credential = self._machine().credential(user)
         if credential is None or not text:
@@ -83,7 +83,7 @@ class GivenPasswords:
         given = read_password_hash(text)
         return given == credential.password or self._hasher.is_outdated(given)
 
-    async def _is_in_force(self, user: str, password: str) -> bool:
+    async def _is_current_password(self, user: str, password: str) -> bool:
         credential = self._machine().credential(user)
         if credential is None:  # the user is not created yet, or an administrator has deleted it
             return True

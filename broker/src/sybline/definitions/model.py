@@ -36,19 +36,19 @@ class BadDefinitions(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Definitions:
-    """Everything, by kind and name."""
+    """The queues, roles, users and settings of a cluster or a file, by name."""
 
     queues: dict[str, Definition]
     roles: dict[str, Definition]
     users: dict[str, Definition] = field(repr=False)  # with passwords or their hashes
     settings: dict[str, str]
     # Only of a file:
-    sections: frozenset[str] = frozenset()  # those that it has. It says nothing about the others
+    sections: frozenset[str] = frozenset()  # the sections that it has; the others are left alone
     # Only of a cluster:
     chosen: frozenset[str] = frozenset()  # the settings that an administrator set
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
-    pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty: unknown
-    state_version: int = 0  # which changes all its members know
+    pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
+    state_version: int = 0  # determines which commands all its members support
 
     def find_owner(self, queue: str) -> str | None:
         """Return the queue whose dead-letter queue has this name, if there is one."""
@@ -78,7 +78,7 @@ def _export_setting(value: str) -> str | int | float | None:
 
 
 def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
-    """Return whether `dead_letters: true` says all about a dead-letter queue. Earlier releases reject its entry."""
+    """Return whether `dead_letters: true` fully describes a dead-letter queue. Earlier releases reject its entry."""
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
     return not (has_own_limits or is_restricted or dead_letters["routing_keys"])

@@ -1,4 +1,4 @@
-"""A client without a connection: the same checks, rights and errors as for any other."""
+"""An in-process client of a member's API, with the same validation, permissions and errors as any other."""
 
 from typing import Any
 
@@ -23,16 +23,16 @@ class OwnClient:
         """Make a call.
 
         Raises:
-            CallError: it was refused.
+            CallError: it was rejected.
             SyblineError: the same call may succeed later.
         """
         service, _, name = method.rpartition(".")
         found = find_method(service or "Admin", name)
-        answer = await self._answering(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
-        if isinstance(answer, CallError):
-            failure = Failure(answer.code, answer.reason, has_retry_delay=answer.retry_after_s is not None)
-            raise SyblineError(answer.text) if failure.is_retryable else answer
-        return found.answer.FromString(answer)
+        response = await self._answering(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
+        if isinstance(response, CallError):
+            failure = Failure(response.code, response.reason, has_retry_delay=response.retry_after_s is not None)
+            raise SyblineError(response.text) if failure.is_transient else response
+        return found.answer.FromString(response)
 
 
 class _OwnCall:

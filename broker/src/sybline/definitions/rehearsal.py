@@ -1,8 +1,8 @@
-"""Tries changes on a copy of the cluster before they are made, so that a file changes all that it says, or nothing.
+"""A dry run of changes on a copy of the cluster, so that a file is applied completely or not at all.
 
-The copy is in memory and has the cluster's queues, users, roles and bindings, but no messages. Its API and its rules
-are those of members, so it refuses what the cluster would refuse, also what members of an earlier release do not know.
-Only what changes meanwhile can still be in the way.
+The copy is in memory and has the cluster's queues, users, roles and bindings, but no messages. It runs the real API and
+state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do not
+support. Only a concurrent change can still make the real run fail.
 """
 
 import asyncio
@@ -48,24 +48,24 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.replies import AnyReply
 
-_COPYIST: Final = " "  # makes the copy; no real user can have this name
+_SETUP_USER: Final = " "  # populates the copy; no real user can have this name
 _PASSWORD: Final = PasswordHash("scrypt", bytes(16), 2, 1, 1, bytes(32))
 
 
 async def rehearse(current: Definitions, changes: Sequence[Change], *, caller: str | None) -> None:
-    """Make the changes to a copy of a cluster with these definitions.
+    """Apply the changes to a copy of a cluster with these definitions.
 
-    `caller`: the user that will make them; None: one with the role ROOT.
+    They are made as the user `caller`, or as a user with the role ROOT if that is None.
 
     Raises:
-        BadDefinitions: a change would be refused. The text names it.
+        BadDefinitions: a change would be rejected. The message names it.
     """
     if not changes:
         return
     copy = _Copy(current)
     try:
         await copy.fill()
-        await _make(copy.log_in(caller or _find_root(current)), changes)
+        await _apply_changes(copy.log_in(caller or _find_root(current)), changes)
     finally:
         copy.close()
 
@@ -77,13 +77,13 @@ def _find_root(current: Definitions) -> str:
     return min(holders, key=holders.__getitem__)
 
 
-async def _make(client: OwnClient, changes: Iterable[Change]) -> None:
+async def _apply_changes(client: OwnClient, changes: Iterable[Change]) -> None:
     for change in changes:
         try:
             await client.call(change.method, change.request)
         except CallError as error:
             raise BadDefinitions(f"{change.action}: {error.text}; nothing was changed") from error
-        await asyncio.sleep(0)  # no call waits for anything, and a leader does this beside its other work
+        await asyncio.sleep(0)  # these calls never suspend, and a leader has other work to do
 
 
 class _Copy:
@@ -101,31 +101,33 @@ class _Copy:
             parts, gate, self._edge, BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""))
         )
         self._log.apply(RaiseVersion(versions.KNOWN))
-        self._log.apply(BootstrapAdmin(_COPYIST, _PASSWORD))
+        self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
 
     async def fill(self) -> None:
-        """Make everything that the cluster has."""
+        """Create everything that the cluster has."""
         current = self._current
-        copyist = self.log_in(_COPYIST)
+        setup_client = self.log_in(_SETUP_USER)
         password_hash = write_password_hash(_PASSWORD)
         users = {name: {**user, "password_hash": password_hash} for name, user in current.users.items()}
-        caller = self._log.machine.caller_of(hash_token(copyist.token), None)
+        caller = self._log.machine.caller_of(hash_token(setup_client.token), None)
         assert caller is not None
         unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
         orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
-        made = Definitions({name: self._make_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
+        made = Definitions({name: self._create_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
         try:
-            await _make(copyist, compare(made, replace(current, users=users), delete=False, caller=_COPYIST).changes)
+            await _apply_changes(
+                setup_client, compare(made, replace(current, users=users), delete=False, caller=_SETUP_USER).changes
+            )
         except BadDefinitions as error:
             raise BadDefinitions(
                 f"no file can be tried out, because a copy refuses what the cluster has: {error}"
             ) from error
         self._hasher.pepper_ids = current.pepper_ids
         self._log.version = current.state_version
-        self._log.apply(DeleteUser(caller, _COPYIST))  # otherwise no user with ROOT would be the last one
+        self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
 
-    def _make_orphan(self, caller: Caller, name: str) -> Definition:
-        """Make a dead-letter queue that has outlived its queue. It does that only with a message in it."""
+    def _create_orphan(self, caller: Caller, name: str) -> Definition:
+        """Create a dead-letter queue that has outlived its queue, which it does only while it holds a message."""
         owner = name.removesuffix(limits.DEAD_LETTER_SUFFIX)
         for command in (
             DeclareQueue(caller, owner, owner, size=1, retry_limit=-1, dead_letter=True),
@@ -148,12 +150,12 @@ class _Copy:
         return client
 
     def close(self) -> None:
-        """End the threads."""
+        """Stop the threads."""
         self._hasher.close()
 
 
 class _Log(LoneLog):
-    """Takes only commands that all members of the cluster know."""
+    """Accepts only the commands that all members of the cluster support."""
 
     version = versions.KNOWN
 
@@ -164,7 +166,7 @@ class _Log(LoneLog):
 
 
 class _Settings(FixedSettings):
-    """Has the cluster's settings. Values for them were checked when the file was read."""
+    """Lists the cluster's settings. New values were validated when the file was read."""
 
     def __init__(self, values: Mapping[str, str]) -> None:
         self._listed = tuple(CommonSetting(name, value, value, SettingSource.LEADER) for name, value in values.items())
@@ -174,7 +176,7 @@ class _Settings(FixedSettings):
 
 
 class _Hasher(PasswordHasher):
-    """Knows which peppers the cluster has, and not what they are."""
+    """Knows the IDs of the cluster's peppers, but not their values."""
 
     def __init__(self) -> None:
         super().__init__(cost_n=2)

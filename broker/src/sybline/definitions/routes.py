@@ -11,7 +11,7 @@ from starlette.routing import Route
 from sybline.api.error_texts import CallError, Word, build_text
 from sybline.api.validation import invalid
 from sybline.client.listing import Calling
-from sybline.definitions.applying import check_not_empty, look, plan_changes
+from sybline.definitions.applying import check_not_empty, fetch_definitions, plan_changes
 from sybline.definitions.changes import Change
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
 from sybline.definitions.model import BadDefinitions, Definitions
@@ -35,24 +35,26 @@ def definition_routes(answering: Answering) -> Iterator[Route]:
 
 
 async def _export(answering: Answering, request: Request) -> Response:
-    found = await look(_calling(answering, request), password_hashes=_is_asked(request, "password_hashes"))
+    found = await fetch_definitions(
+        _bind_caller(answering, request), password_hashes=_read_switch(request, "password_hashes")
+    )
     return JSONResponse(found.as_content())
 
 
 async def _apply(answering: Answering, request: Request) -> Response:
-    call = _calling(answering, request)
-    await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # no stranger's body is read
-    is_dry_run, delete = _is_asked(request, "dry_run"), _is_asked(request, "delete")
+    call = _bind_caller(answering, request)
+    await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # authenticate before reading the body
+    is_dry_run, delete = _read_switch(request, "dry_run"), _read_switch(request, "delete")
     try:
         wanted = _read_definitions(await read_body(request))
         plan = await plan_changes(call, wanted, delete=delete, is_dry_run=is_dry_run)
     except BadDefinitions as error:
         cause = error.__cause__
         if isinstance(cause, CallError):
-            raise _retold(cause, str(error)) from error
+            raise _with_text(cause, str(error)) from error
         raise invalid("request", "{}", Word(error)) from error
     if not is_dry_run:
-        await _make(call, plan.changes)
+        await _apply_changes(call, plan.changes)
     warnings = {"warnings": plan.warnings} if plan.warnings else {}
     return JSONResponse({"changes": [change.text for change in plan.changes], **warnings})
 
@@ -62,47 +64,47 @@ def _read_definitions(body: bytes) -> Definitions:
         document = read_json(body, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
         raise BadDefinitions(error.describe(_SOURCE)) from error
-    wanted = read_document(_SOURCE, document, _refuse_file)
+    wanted = read_document(_SOURCE, document, _reject_file)
     check_not_empty(_SOURCE, wanted)
     return wanted
 
 
-def _refuse_file(_name: str) -> bytes:
-    """Refuse a password file: it would be read on the member."""
+def _reject_file(_name: str) -> bytes:
+    """Reject a password file, because it would be read on the member."""
     raise BadDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
 
 
-async def _make(call: Calling, changes: list[Change]) -> None:
+async def _apply_changes(call: Calling, changes: list[Change]) -> None:
     for number, change in enumerate(changes):
         try:
             await call(change.method, change.request)
         except CallError as error:
             text = f"{change.action}: {error.text}; {number} of {len(changes)} changes were made"
-            raise _retold(error, text) from error
+            raise _with_text(error, text) from error
 
 
-def _retold(error: CallError, text: str) -> CallError:
+def _with_text(error: CallError, text: str) -> CallError:
     """Return the same error with another text."""
-    retold = CallError(error.code, build_text("{}", Word(text)), error.reason)
-    retold.retry_after_s = error.retry_after_s
-    return retold
+    reworded = CallError(error.code, build_text("{}", Word(text)), error.reason)
+    reworded.retry_after_s = error.retry_after_s
+    return reworded
 
 
-def _calling(answering: Answering, request: Request) -> Calling:
-    async def call(method: str, asked: Any) -> Any:
-        return await call_method(answering, request, method if "." in method else f"Admin.{method}", asked)
+def _bind_caller(answering: Answering, request: Request) -> Calling:
+    async def call(method: str, message: Any) -> Any:
+        return await call_method(answering, request, method if "." in method else f"Admin.{method}", message)
 
     return call
 
 
-def _is_asked(request: Request, name: str) -> bool:
+def _read_switch(request: Request, name: str) -> bool:
     value = request.query_params.get(name, "false")
     if value not in _SWITCHES:
         raise invalid(name, "{} must be true or false: {}", Word(name), value)
     return _SWITCHES[value]
 
 
-# --- for tools ---
+# --- OpenAPI ---
 def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
     """Return the OpenAPI paths."""
     named = {"type": "object", "additionalProperties": {"type": ["object", "null"]}}
@@ -120,14 +122,14 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
                 "operationId": f"GET {_PATH}",
                 "tags": ["by path"],
                 "parameters": [_switch("password_hashes")],
-                "responses": _answers(definitions),
+                "responses": _responses(definitions),
             },
             "post": {
                 "operationId": f"POST {_PATH}",
                 "tags": ["by path"],
                 "parameters": [_switch("dry_run"), _switch("delete")],
                 "requestBody": {"required": True, "content": {"application/json": {"schema": definitions}}},
-                "responses": _answers(changes),
+                "responses": _responses(changes),
             },
         }
     }
@@ -137,7 +139,7 @@ def _switch(name: str) -> dict[str, Any]:
     return {"name": name, "in": "query", "schema": {"type": "boolean"}}
 
 
-def _answers(schema: dict[str, Any]) -> dict[str, Any]:
+def _responses(schema: dict[str, Any]) -> dict[str, Any]:
     return {
         "200": {"description": "done", "content": {"application/json": {"schema": schema}}},
         "default": DEFAULT_ANSWER,

@@ -1,4 +1,4 @@
-"""Checks the names, rights and password hashes of definitions as the API does.
+"""Validates the names, permissions and password hashes in definitions as the API does.
 
 A member calls this before it starts with a definitions file, and the operator before it lets members restart with one.
 """
@@ -15,7 +15,7 @@ def check_rules(where: str, wanted: Definitions) -> None:
     """Check definitions from a file.
 
     Raises:
-        BadDefinitions: no cluster could become so. The text begins with `where`.
+        BadDefinitions: no cluster would accept them. The message begins with `where`.
     """
     try:
         _check(wanted)

@@ -1,7 +1,7 @@
-"""Applies a leader's configuration to the whole cluster: common settings, and a file of definitions.
+"""Applies the leader's configuration to the whole cluster: cluster-wide settings, and a definitions file.
 
-Settings follow the leader's configuration for as long as it leads. A file is applied once: the replicated state knows
-the digest of the last one, so what administrators change later stays until a leader has another file (ADR-0012).
+Settings follow the configuration of the current leader. A file is applied once: the replicated state has the digest of
+the last one, so later changes by administrators remain until a leader has a different file (ADR-0012).
 """
 
 import asyncio
@@ -33,14 +33,14 @@ from sybline.state_machine.replies import SessionOpened
 
 log = structlog.get_logger(__name__)
 
-LOOK_S: Final = 0.5  # how often a member looks whether it leads and has something to give
-RETRY_S: Final = 10.0  # after something that could not be done
+LOOK_S: Final = 0.5  # how often a member checks whether it is the leader and has something to apply
+RETRY_S: Final = 10.0  # the delay after a failure
 _KEY: Final = "definitions_file"  # of the digest, among the adopted settings
 
 
 @dataclass(frozen=True, slots=True)
 class DefinitionsFile:
-    """A file that can be applied."""
+    """A validated definitions file."""
 
     path: Path
     sha256: str
@@ -48,10 +48,10 @@ class DefinitionsFile:
 
 
 def load_definitions(path: Path | None) -> DefinitionsFile | None:
-    """Return the checked content of a member's definitions file; None: it has none.
+    """Return a member's validated definitions file, or None if it has none.
 
     Raises:
-        BadDefinitions: it cannot be read, or no cluster could become as it says.
+        BadDefinitions: it cannot be read, or no cluster would accept it.
     """
     if path is None:
         return None
@@ -62,7 +62,7 @@ def load_definitions(path: Path | None) -> DefinitionsFile | None:
 
 
 class Takeover:
-    """Applies this member's configuration to the cluster, while the member leads."""
+    """Applies this member's configuration to the cluster while the member is the leader."""
 
     def __init__(
         self,
@@ -79,12 +79,12 @@ class Takeover:
         self._settings = settings
         self._definitions = definitions
         self._answering = answering
-        self._refusal = ""  # why the file could not be applied lately
+        self._last_error = ""  # why the last attempt to apply the file failed
         self._next_try_s = 0.0  # on the clock of the loop
 
     @property
     def problem(self) -> str:
-        """Return why this member's definitions file is not applied; "": it is, or it is about to be."""
+        """Return why this member's definitions file is not applied, or "" if it is or soon will be."""
         machine, file = self._machine(), self._definitions
         if file is None:
             return ""
@@ -96,10 +96,10 @@ class Takeover:
         is_follower = self._log.status().role != "leader"
         if applied and is_follower:
             return "the file of another member was applied last; this one is applied when this member leads"
-        return "" if is_follower else self._refusal
+        return "" if is_follower else self._last_error
 
     async def follow(self) -> None:
-        """Look for ever."""
+        """Check periodically for something to apply. Never returns."""
         while True:
             await asyncio.sleep(LOOK_S)
             status = self._log.status()
@@ -126,20 +126,20 @@ class Takeover:
         if not file.wanted.sections:  # harmless here, where nothing is deleted: a member starts with a placeholder
             log.warning("definitions_file_empty", path=str(file.path))
         try:
-            made = await self._make_changes(file.wanted)
+            made = await self._apply_changes(file.wanted)
         except (BadDefinitions, CallError) as error:
             problem = error.text if isinstance(error, CallError) else str(error)
-            if problem != self._refusal:
+            if problem != self._last_error:
                 log.error("definitions_not_applied", path=str(file.path), reason=problem)  # noqa: TRY400 - its text says all
-            self._refusal = problem
+            self._last_error = problem
             self._next_try_s = asyncio.get_running_loop().time() + RETRY_S
             return
-        self._refusal = ""
+        self._last_error = ""
         log.info("definitions_applied", path=str(file.path), changes=made)
         await self._log.propose(AdoptSettings(((_KEY, file.sha256),)), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
-    async def _make_changes(self, wanted: Definitions) -> list[str]:
-        """Make the cluster as wanted, and return the changes."""
+    async def _apply_changes(self, wanted: Definitions) -> list[str]:
+        """Make the cluster match the definitions, and return the changes."""
         client = OwnClient(self._answering, source=_KEY)
         caller = await self._open_session(client.token)
         try:

@@ -24,7 +24,7 @@ _SEES_ONE: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, 
 
 
 class QueueAdministration:
-    """The methods about queues."""
+    """The handlers of the methods that manage queues."""
 
     def __init__(self, parts: ApiParts, gate: Gate, consumers: ConsumerDirectory) -> None:
         self._log = parts.log
@@ -33,7 +33,7 @@ class QueueAdministration:
         self._gate = gate
         self._consumers = consumers
 
-    # --- looking ---
+    # --- reads ---
     async def list_queues(self, call: Call, request: pb.ListQueuesRequest) -> bytes:
         """Return a page of the queues that the caller may see."""
         await self._gate.catch_up(call)
@@ -43,7 +43,7 @@ class QueueAdministration:
             names = [name for name in names if _sees(machine, user, name)]
         page, following = cut_page(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
-            queues=map(self._show, page), next_page_token=following, total=len(names)
+            queues=map(self._describe_queue, page), next_page_token=following, total=len(names)
         ).SerializeToString()
 
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
@@ -54,15 +54,15 @@ class QueueAdministration:
         if not _sees_all(machine, user) and not _sees(machine, user, request.name):
             raise forbidden(Action.PEEK_QUEUE, request.name)
         consumers = await self._consumers.list_consumers(call, request.name) if request.with_consumers else []
-        queue = self._show(request.name)
+        queue = self._describe_queue(request.name)
         queue.consumers.extend(consumers)
         return pb.GetQueueResponse(queue=queue).SerializeToString()
 
-    def _show(self, name: str) -> pb.Queue:
-        """Return a queue as it is now.
+    def _describe_queue(self, name: str) -> pb.Queue:
+        """Return the current state of a queue.
 
         Raises:
-            CallError: it is not there, or not there any more.
+            CallError: it does not exist.
         """
         machine = self._machine()
         stats, access = machine.queue(name), machine.access_list(name)
@@ -70,9 +70,9 @@ class QueueAdministration:
             raise queue_not_found(name)
         return show_queue(stats, access, self._log.now_ms())
 
-    # --- changing ---
+    # --- changes ---
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
-        """Create a queue with its bindings. A repeat adds what an earlier call did not get to."""
+        """Create a queue with its bindings. A retry adds the bindings that an earlier call did not reach."""
         check_queue_name(request.name, field="name", dead_letter=request.dead_letters)
         keys = request.routing_keys or (request.name,)
         for key in keys:
@@ -87,7 +87,7 @@ class QueueAdministration:
         await self._gate.carry_out(call, command)
         for key in keys[1:]:
             await self._gate.carry_out(call, Bind(call.caller, request.name, key))
-        return pb.CreateQueueResponse(queue=self._show(request.name)).SerializeToString()
+        return pb.CreateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""
@@ -96,7 +96,7 @@ class QueueAdministration:
         options = _read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE)
         await self._gate.carry_out(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
-        return pb.UpdateQueueResponse(queue=self._show(request.name)).SerializeToString()
+        return pb.UpdateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
@@ -132,7 +132,7 @@ class QueueAdministration:
         return b""
 
     def _check_known(self, queue: str, entries: Iterable[str]) -> None:
-        """Refuse new names that no user or role has: a mistyped one would lock its user out without a word.
+        """Reject new entries that name no user or role, because a typo would silently lock a user out.
 
         Names that are on the list may stay, because their users or roles may have been deleted since.
         """
@@ -146,9 +146,9 @@ class QueueAdministration:
 
 
 def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int) -> pb.Queue:
-    """Return the message of a queue.
+    """Return the proto message of a queue.
 
-    A list has thousands, so this takes half the time that it takes with an object for each part.
+    It is built from dicts, which takes half the time of nested message objects; a listing has thousands of queues.
     """
     producers, consumers = access
     counters = stats.counters
@@ -199,7 +199,7 @@ def _sees(machine: StateMachine, user: str, queue: str) -> bool:
 
 
 def _check_given(request: pb.UpdateQueueRequest | pb.SetQueueAccessRequest, field: Literal["limits", "access"]) -> None:
-    """Refuse a change without its new value: a field that was forgotten must not lift what protects a queue."""
+    """Reject a change without its new value, so that a forgotten field cannot remove a limit or a restriction."""
     if not request.HasField(field):
         raise invalid(field, f"{field} is required")
 

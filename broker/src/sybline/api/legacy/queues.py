@@ -1,4 +1,4 @@
-"""CreateQueue, DeleteQueue, AddRoutingKey, DeleteRoutingKey: one command each, everything decided in apply."""
+"""CreateQueue, DeleteQueue, AddRoutingKey and DeleteRoutingKey of the original API. Each proposes one command."""
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from sybline.v1 import mq_pb2
 
 
 class Queues:
-    """Queues and their bindings."""
+    """The handlers for queues and their bindings."""
 
     def __init__(self, parts: ApiParts, gate: Gate) -> None:
         self._machine = parts.machine

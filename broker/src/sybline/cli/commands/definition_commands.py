@@ -1,4 +1,4 @@
-"""The work of `sybline definitions …`: a function for each command."""
+"""The implementation of `sybline definitions …`, one function per command."""
 
 import sys
 from argparse import Namespace
@@ -9,7 +9,7 @@ from typing import Any, Final
 from sybline.cli.connection_arguments import NoCredentials
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.results import Shown
-from sybline.definitions.applying import look, plan_changes
+from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.changes import Change, ChangePlan
 from sybline.definitions.model import BadDefinitions, Definitions
 from sybline.util.text import escape_controls
@@ -18,24 +18,24 @@ from sybline.v1.accounts_pb2 import CreateUserRequest
 
 async def export(client: MemberClient, arguments: Namespace) -> Shown:
     """Return the definitions of the cluster."""
-    return Shown((await look(client.call, password_hashes=arguments.password_hashes)).as_content(), "")
+    return Shown((await fetch_definitions(client.call, password_hashes=arguments.password_hashes)).as_content(), "")
 
 
 async def diff(client: MemberClient, arguments: Namespace) -> Shown:
-    """Return what `apply` would change; exit status 1 if there is something."""
+    """Return the changes that `apply` would make, with exit status 1 if there are any."""
     changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
     return Shown([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
 
 
 async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
-    """Return the deletions that `apply` would make, a line for each; None: it would make none."""
+    """Return the deletions that `apply` would make, one per line, or None if there are none."""
     deletions = [change for change in (await _plan(client, arguments)).changes if change.is_deletion]
     arguments.confirmed = {change.action for change in deletions}
     return f"the file would\n{indent(_list(deletions), '  ')}\n" if deletions else None
 
 
 async def apply(client: MemberClient, arguments: Namespace) -> Shown:
-    """Make the changes. After an error, those before it are made; apply the file again."""
+    """Apply the changes. After an error the earlier ones remain, and applying the file again makes the rest."""
     changes = _warn(await _plan(client, arguments), arguments.wanted)
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
     if unconfirmed and not arguments.yes:
@@ -65,12 +65,12 @@ def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:
     """Print the warnings of a plan, and return its changes."""
     for warning in plan.warnings:
         print(f"sybline: {escape_controls(warning)}", file=sys.stderr)
-    _tell_of_passwords(wanted, plan.changes)
+    _warn_about_passwords(wanted, plan.changes)
     return plan.changes
 
 
-def _tell_of_passwords(wanted: Definitions, changes: Iterable[Change]) -> None:
-    """Say which passwords in files have no effect, because a person may just have changed one of them there."""
+def _warn_about_passwords(wanted: Definitions, changes: Iterable[Change]) -> None:
+    """Warn about password files that have no effect, because the user may just have edited one."""
     created = {each.request.username for each in changes if isinstance(each.request, CreateUserRequest)}
     kept = [name for name, user in wanted.users.items() if user.get("password") and name not in created]
     if kept:

@@ -13,26 +13,29 @@ _MODULE: Final = "sybline.cli.commands.definition_commands"
 _EXAMPLES: Final = """\
 examples:
   sybline definitions export > cluster.yaml
-  sybline definitions diff cluster.yaml       what apply would change; exit status 1 if there is something
-  sybline definitions apply cluster.yaml      the second time it changes nothing
-  sybline definitions apply - --delete --yes  from standard input; deletes what the file's sections do not name
+  sybline definitions diff cluster.yaml       show what apply would change; exit status 1 if it differs
+  sybline definitions apply cluster.yaml      apply the file; a second run changes nothing
+  sybline definitions apply - --delete --yes  read standard input; delete what its sections do not list
 
-Messages and passwords are not in the file. A new user gets its password from `password_file: PATH` beside its roles,
-or from the `password_hash` that `export --password-hashes` writes. Keep such a file as safe as the passwords.
+The file contains neither messages nor passwords. A new user gets its password from `password_file: PATH` beside its roles,
+or from the `password_hash` that `export --password-hashes` writes. Protect such a file like the passwords.
 More: docs/administration.md
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "definitions", "keep queues, roles, users and settings in a file", _EXAMPLES)
-    export = add_action(actions, _MODULE, "export", "print the definitions of the cluster", outputs=("yaml", "json"))
+    """Add the `definitions` commands to the parser."""
+    actions = add_group(
+        commands, "definitions", "export and apply queues, roles, users and settings as a file", _EXAMPLES
+    )
+    export = add_action(actions, _MODULE, "export", "export the definitions of the cluster", outputs=("yaml", "json"))
     export.add_argument(
         "--password-hashes",
         action="store_true",
-        help="with these, users keep their passwords in a cluster with the same pepper; needs the role ROOT",
+        help="include password hashes, so that users keep their passwords in a cluster with the same pepper; "
+        "needs the role ROOT",
     )
-    for name, text in (("diff", "show what apply would change"), ("apply", "make the cluster as the file says")):
+    for name, text in (("diff", "show what apply would change"), ("apply", "make the cluster match the file")):
         parser = add_action(actions, _MODULE, name, text, has_steps=True)
         parser.add_argument("file", type=trim_path, metavar="FILE", help="YAML or JSON; - for standard input")
         parser.add_argument(
@@ -47,7 +50,7 @@ def add_to(commands: Any) -> None:
 
 
 def _read(arguments: Any) -> None:
-    """Read the file before anything is asked of the cluster."""
+    """Read the file before connecting to the cluster."""
     from sybline.definitions.applying import check_not_empty
     from sybline.definitions.file import parse_text, read_bytes, read_password_file
     from sybline.definitions.model import BadDefinitions

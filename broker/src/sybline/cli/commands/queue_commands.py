@@ -1,4 +1,4 @@
-"""The work of `sybline queues …`: a function for each command."""
+"""The implementation of `sybline queues …`, one function per command."""
 
 import sys
 from argparse import Namespace
@@ -45,8 +45,8 @@ async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
 
 async def show(client: MemberClient, arguments: Namespace) -> Shown:
     """Return one queue."""
-    answer = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
-    return Shown(answer.queue, _describe(answer.queue))
+    response = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
+    return Shown(response.queue, _describe(response.queue))
 
 
 async def create(client: MemberClient, arguments: Namespace) -> Shown:
@@ -61,8 +61,8 @@ async def create(client: MemberClient, arguments: Namespace) -> Shown:
         dead_letters=arguments.dead_letters,
         **options.to_request(defaults),
     )
-    answer = await client.call_until_known("Queues.CreateQueue", request)
-    return Shown(answer.queue, _describe(answer.queue))
+    response = await client.call_until_known("Queues.CreateQueue", request)
+    return Shown(response.queue, _describe(response.queue))
 
 
 async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
@@ -70,8 +70,8 @@ async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
     queue = await _get_queue(client, arguments.name)
     options = _read_options(arguments).with_defaults(QueueOptions.from_limits(queue.limits))
     request = pb.UpdateQueueRequest(name=arguments.name, limits=options.to_limits())
-    answer = await client.call_until_known("Queues.UpdateQueue", request)
-    return Shown(answer.queue, _describe(answer.queue))
+    response = await client.call_until_known("Queues.UpdateQueue", request)
+    return Shown(response.queue, _describe(response.queue))
 
 
 def _read_options(arguments: Namespace) -> QueueOptions:
@@ -95,22 +95,22 @@ async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
 
 async def delete(client: MemberClient, arguments: Namespace) -> Shown:
     """Delete a queue."""
-    answer = await client.call_until_known("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
-    return Shown(answer, f"queue {arguments.name} is deleted")
+    response = await client.call_until_known("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
+    return Shown(response, f"queue {arguments.name} is deleted")
 
 
 async def bind(client: MemberClient, arguments: Namespace) -> Shown:
     """Bind a queue to a routing key."""
     request = pb.BindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
-    answer = await client.call_until_known("Queues.BindQueue", request)
-    return Shown(answer, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
+    response = await client.call_until_known("Queues.BindQueue", request)
+    return Shown(response, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
 
 
 async def unbind(client: MemberClient, arguments: Namespace) -> Shown:
     """Unbind a queue from a routing key."""
     request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
-    answer = await client.call_until_known("Queues.UnbindQueue", request)
-    return Shown(answer, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}")
+    response = await client.call_until_known("Queues.UnbindQueue", request)
+    return Shown(response, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}")
 
 
 # --- messages ---
@@ -119,34 +119,34 @@ async def peek(client: MemberClient, arguments: Namespace) -> Shown:
     request = pb.PeekMessagesRequest(
         name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
     )
-    answer = await client.call("Queues.PeekMessages", request)
+    response = await client.call("Queues.PeekMessages", request)
     rows = [("ID", "STATE", "AGE", "FAILED", "REASON", "BODY")]
-    for each in answer.messages:
+    for each in response.messages:
         state = pb.MessageState.Name(each.state).removeprefix("MESSAGE_STATE_").lower()
         reason = f"{each.dead_letter.reason} in {each.dead_letter.queue}" if each.HasField("dead_letter") else "-"
         failed = each.dead_letter.failures or each.failures
         rows.append(
             (str(each.id), state, show_span(each.age_ms), str(failed), reason, show_text(each.body, _BODY_CHARACTERS))
         )
-    lines = show_table(rows) if answer.messages else ["no messages"]
-    if answer.next:
+    lines = show_table(rows) if response.messages else ["no messages"]
+    if response.next:
         session = f" --session {arguments.session}" if arguments.session else ""
-        lines.append(f"more: sybline queues peek {quote(arguments.name)}{session} --after {answer.next}")
-    return Shown(answer, "\n".join(lines))
+        lines.append(f"more: sybline queues peek {quote(arguments.name)}{session} --after {response.next}")
+    return Shown(response, "\n".join(lines))
 
 
 async def purge(client: MemberClient, arguments: Namespace) -> Shown:
     """Delete messages."""
     request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
-    answer = await client.call("Queues.PurgeQueue", request)
-    return Shown(answer, f"{answer.purged:,} messages deleted")
+    response = await client.call("Queues.PurgeQueue", request)
+    return Shown(response, f"{response.purged:,} messages deleted")
 
 
 async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
-    """Move dead letters back, call by call. The name may be that of the queue or of its dead-letter queue.
+    """Move dead letters back in several calls. The name may be that of the queue or of its dead-letter queue.
 
-    No more are moved than wait at the beginning, also with a larger `--count`. Otherwise a consumer that rejects them
-    all would keep this going.
+    At most as many are moved as were ready at the start, even with a larger `--count`. Otherwise a consumer that
+    rejects them all would keep this loop running.
     """
     if arguments.id and (arguments.count or arguments.reason):
         raise NoCredentials("--id names the messages, so --count and --reason cannot be used with it")
@@ -174,7 +174,7 @@ async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
 async def allow(client: MemberClient, arguments: Namespace) -> Shown:
     """Add users to the access list of a queue."""
     if not (arguments.publish or arguments.consume or arguments.anyone):
-        raise CommandFailed("no user is named: give --publish, --consume or --anyone")
+        raise CommandFailed("no user is named: pass --publish, --consume or --anyone")
     queue = await _get_queue(client, arguments.name)
     access = pb.QueueAccess() if arguments.anyone else queue.access
     sides = [
@@ -195,9 +195,9 @@ async def allow(client: MemberClient, arguments: Namespace) -> Shown:
 
 
 async def disallow(client: MemberClient, arguments: Namespace) -> Shown:
-    """Take users off the access list of a queue. The last one stays, because an empty list restricts no user."""
+    """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
     if not (arguments.publish or arguments.consume):
-        raise CommandFailed("no user is named: give --publish or --consume")
+        raise CommandFailed("no user is named: pass --publish or --consume")
     access = (await _get_queue(client, arguments.name)).access
     sides = []
     for name, entries, gone in (
@@ -245,12 +245,10 @@ def _describe(queue: pb.Queue) -> str:
         ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
     ]
     if counts.delayed or counts.waiting:
-        rows.append(("waiting", f"{counts.delayed:,} for their time, {counts.waiting:,} for room in the dead letters"))
+        rows.append(("waiting", f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"))
     if counts.oldest_ms:
         rows.append(("oldest", show_span(counts.oldest_ms)))
-    rows.append(
-        ("since it was made", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} returned")
-    )
+    rows.append(("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"))
     rows += [(f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())]
     rows += [(f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())]
     return "\n".join([*show_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
@@ -258,7 +256,7 @@ def _describe(queue: pb.Queue) -> str:
 
 def _describe_failures(queue: pb.Queue) -> str:
     if not queue.limits.HasField("deliveries"):
-        return f"come back; rejected ones go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "come back"
+        return f"requeued; rejected ones go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "requeued"
     where = f"go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "are deleted"
     return f"{where} at failure {queue.limits.deliveries}"
 
@@ -270,7 +268,7 @@ def _describe_access(access: pb.QueueAccess) -> str:
         for name, entries in sides
         if entries
     ]
-    return "; ".join(limited) or "as the roles say"
+    return "; ".join(limited) or "decided by roles"
 
 
 COMMANDS: Final = {

@@ -1,4 +1,4 @@
-"""The parts of `sybline queues show` that say how a queue is doing: its trouble, its rejections and its consumers."""
+"""The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.tables import show_span, show_table
 from sybline.console.troubles import count_rejected, find_troubles

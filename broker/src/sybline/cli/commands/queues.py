@@ -1,4 +1,4 @@
-"""`sybline queues …`: what is in queues, and their limits, keys, access lists and dead letters."""
+"""The parser of `sybline queues …`."""
 
 from typing import Any, Final
 
@@ -10,29 +10,29 @@ from sybline.queue_options import FIELDS
 _MODULE: Final = "sybline.cli.commands.queue_commands"
 _EXAMPLES: Final = """\
 examples:
-  sybline queues list --watch                              all queues, every 2 seconds
+  sybline queues list --watch                              list all queues every 2 seconds
   sybline queues create orders --max-attempts 5 --dead-letters
-  sybline queues peek orders-dlq                           dead letters, with the reason of each
-  sybline queues redrive orders                            dead letters of orders go back to it
+  sybline queues peek orders-dlq                           show dead letters and their reasons
+  sybline queues redrive orders                            move dead letters back to orders
   sybline queues allow orders --publish shop --consume role:workers
 
-Exit status 0: done; 1: refused or failed; 2: wrong arguments.
+Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invalid arguments.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "queues", "look at and manage queues and their messages", _EXAMPLES)
-    parser = add_action(actions, _MODULE, "list", "show all queues that you may see")
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="show only names that begin so")
-    _add_queue(actions, "show", "show one queue with its limits and totals", may_watch=True)
-    parser = _add_queue(actions, "create", "create a queue; the same again is no error")
+    """Add the `queues` commands to the parser."""
+    actions = add_group(commands, "queues", "inspect and manage queues and their messages", _EXAMPLES)
+    parser = add_action(actions, _MODULE, "list", "list the queues that you may see")
+    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
+    _add_queue(actions, "show", "show the limits, counters and consumers of a queue", may_watch=True)
+    parser = _add_queue(actions, "create", "create a queue; succeeds if it exists with the same options")
     parser.add_argument(
         "--routing-key",
         action="append",
         default=[],
         metavar="KEY",
-        help="that leads to it; may be repeated (default: its name)",
+        help="routing key to bind; repeatable (default: the name of the queue)",
     )
     parser.add_argument(
         "--dead-letters",
@@ -40,46 +40,64 @@ def add_to(commands: Any) -> None:
         help="also create the dead-letter queue NAME-dlq, for messages that are rejected or reach --max-attempts",
     )
     _add_limits(parser, default="the setting {setting}")
-    parser = _add_queue(actions, "set-limits", "change limits of a queue; its messages stay")
+    parser = _add_queue(actions, "set-limits", "change the limits of a queue; its messages are kept")
     _add_limits(parser, default="unchanged")
     parser = _add_queue(actions, "delete", "delete a queue with all its messages")
     ask_first(parser, "Delete queue {name} with all its messages?")
-    for name, text in (("bind", "let a queue receive another routing key"), ("unbind", "undo bind")):
+    for name, text in (("bind", "bind a queue to a routing key"), ("unbind", "remove a binding")):
         _add_queue(actions, name, text).add_argument("routing_key", metavar="KEY")
     _add_messages(actions)
     _add_access(actions)
 
 
 def _add_messages(actions: Any) -> None:
-    parser = _add_queue(actions, "peek", "show messages and leave them in the queue")
-    parser.add_argument("--count", type=whole_number(1, 1_000), default=20, help="(default: %(default)s)")
-    parser.add_argument("--after", type=whole_number(0), default=0, help="go on where the last page ended")
+    parser = _add_queue(actions, "peek", "show messages without consuming them")
+    parser.add_argument(
+        "--count", type=whole_number(1, 1_000), default=20, help="number of messages to show (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--after", type=whole_number(0), default=0, help="continue at this position, which the previous page printed"
+    )
     parser.add_argument(
         "--session",
         default="",
         metavar="ID",
-        help="only what it works on; as `sybline sessions list` shows it",
+        help="show only the unacked messages of this session; see `sybline sessions list`",
     )
     parser = _add_queue(actions, "purge", "delete the messages of a queue")
     parser.add_argument(
-        "--id", action="append", type=whole_number(1), default=[], help="only this one; as peek shows it"
+        "--id",
+        action="append",
+        type=whole_number(1),
+        default=[],
+        help="only the message with this ID, as shown by peek; repeatable",
     )
-    parser.add_argument("--leased", action="store_true", help="also messages that consumers work on")
+    parser.add_argument("--leased", action="store_true", help="also delete unacked messages")
     ask_first(parser, "Delete messages of queue {name}?")
-    parser = _add_queue(actions, "redrive", "move dead letters back to where they came from")
+    parser = _add_queue(actions, "redrive", "move dead letters back to their source queue")
     parser.add_argument(
-        "--id", action="append", type=whole_number(1), default=[], help="only this one; as peek shows it"
+        "--id",
+        action="append",
+        type=whole_number(1),
+        default=[],
+        help="only the message with this ID, as shown by peek; repeatable",
     )
-    parser.add_argument("--count", type=whole_number(1), default=0, help="only so many, the oldest first")
+    parser.add_argument(
+        "--count", type=whole_number(1), default=0, help="maximum number of messages to move, oldest first"
+    )
     parser.add_argument("--reason", default="", help="only dead letters with this reason")
-    parser.add_argument("--to", default="", metavar="QUEUE", help="to this queue instead")
+    parser.add_argument("--to", default="", metavar="QUEUE", help="move them to this queue instead")
 
 
 def _add_access(actions: Any) -> None:
-    parser = _add_queue(actions, "allow", "let only the users named publish to a queue, or consume it")
-    _add_users(parser, "add to those who may")
-    parser.add_argument("--anyone", action="store_true", help="forget the lists first: roles alone decide")
-    _add_users(_add_queue(actions, "disallow", "take users off the lists of allow"), "no longer may")
+    parser = _add_queue(actions, "allow", "restrict publishing or consuming to the listed users")
+    _add_users(parser, "user to allow to")
+    parser.add_argument(
+        "--anyone", action="store_true", help="clear the access lists first, so that roles alone decide"
+    )
+    _add_users(
+        _add_queue(actions, "disallow", "remove users from the access lists of a queue"), "user who may no longer"
+    )
 
 
 def _add_users(parser: Any, text: str) -> None:

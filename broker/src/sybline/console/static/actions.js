@@ -1,4 +1,4 @@
-// What can be done to a queue, each with its dialog.
+// The dialogs of the actions on a queue.
 import { go } from "./address.js";
 import { call } from "./api.js";
 import { ask, command, compare, listed } from "./dialog.js";
@@ -35,10 +35,10 @@ export async function createQueue() {
       ...limitFields(({ setting }) => settings.find(({ name }) => name === setting)?.value),
       {
         name: "dead_letters",
-        label: "Keep messages that failed as dead letters",
+        label: "Create a dead-letter queue",
         type: "checkbox",
         value: true,
-        hint: "otherwise they are deleted",
+        hint: "without one, messages that are rejected or reach the max attempts are deleted",
       },
     ],
     action: "Create",
@@ -47,12 +47,12 @@ export async function createQueue() {
     async run(given) {
       const { name, dead_letters } = given;
       await call("Queues/CreateQueue", { name, limits: limitsOf(given), dead_letters });
-      return `${name} is there. Programs publish to the routing key ${name}.`;
+      return `${name} was created. Publish to the routing key ${name}.`;
     },
   });
 }
 
-/** The dialogs of a queue. `state()`: its newest state; `done`: called when its messages changed. */
+/** Return the dialogs of a queue. `state()` returns its latest state; `done` is called when its messages change. */
 export function actionsOf(name, state, done) {
   const held = () => {
     const { counts } = state();
@@ -66,7 +66,7 @@ export function actionsOf(name, state, done) {
     publish: () =>
       ask({
         title: `Publish to ${name}`,
-        text: "All queues with the same routing key get it.",
+        text: "Every queue that is bound to the routing key receives the message.",
         fields: [
           { name: "key", label: "Routing key", value: state().routing_keys[0] ?? name, required: true },
           { name: "body", label: "Body", type: "textarea", required: true },
@@ -83,20 +83,20 @@ export function actionsOf(name, state, done) {
     limits: () =>
       ask({
         title: `Limits of ${name}`,
-        text: "Messages stay, also above a new limit.",
+        text: "Existing messages are kept, even above a new limit.",
         fields: limitFields(({ key }) => state().limits[key]),
         action: "Change",
         shown: (given) => command("queues set-limits", name, ...limitFlags(given)),
         async run(given) {
           await call("Queues/UpdateQueue", { name, limits: limitsOf(given) });
-          return "The new limits hold.";
+          return "The limits were updated.";
         },
       }),
     access: () =>
       ask({
-        title: `Who may use ${name}`,
+        title: `Access to ${name}`,
         text:
-          "Roles say what a user may do at all. These lists restrict the queue to some users and roles. " +
+          "Roles grant permissions. These lists further restrict the queue to some users and roles. " +
           "An empty list restricts nobody; a list with only role:DENY admits nobody.",
         fields: [
           {
@@ -104,7 +104,7 @@ export function actionsOf(name, state, done) {
             label: "May publish",
             type: "list",
             value: state().access.producers,
-            hint: "users, or role:NAME; one a line",
+            hint: "users, or role:NAME; one per line",
           },
           { name: "consumers", label: "May consume", type: "list", value: state().access.consumers },
         ],
@@ -122,20 +122,20 @@ export function actionsOf(name, state, done) {
             name,
             access: { producers: listed(producers), consumers: listed(consumers) },
           });
-          return "The lists hold from now on.";
+          return "The access lists were updated.";
         },
       }),
     keys: () =>
       ask({
         title: `Routing keys of ${name}`,
-        text: "The queue gets what is published to any of them.",
+        text: "The queue receives the messages published to any of these keys.",
         fields: [
           {
             name: "keys",
             label: "Routing keys",
             type: "list",
             value: state().routing_keys,
-            hint: "one a line",
+            hint: "one per line",
             required: true,
           },
         ],
@@ -149,10 +149,10 @@ export function actionsOf(name, state, done) {
         },
         async run({ keys }) {
           const { more, less } = compare(state().routing_keys, keys);
-          // New ones first, because the last key of a queue stays.
+          // Bind first, because the last binding of a queue cannot be removed.
           for (const key of more) await call("Queues/BindQueue", { name, routing_key: key });
           for (const key of less) await call("Queues/UnbindQueue", { name, routing_key: key });
-          return "The routing keys are changed.";
+          return "The routing keys were updated.";
         },
       }),
     purge: () =>
@@ -160,7 +160,7 @@ export function actionsOf(name, state, done) {
         title: `Purge ${name}`,
         text: lost(held() - Number(state().counts.leased)),
         typed: name,
-        fields: [{ name: "leased", label: "Also those that consumers work on", type: "checkbox" }],
+        fields: [{ name: "leased", label: "Also delete unacked messages", type: "checkbox" }],
         action: "Delete the messages",
         danger: true,
         shown: ({ leased }) => command("queues purge", name, ["--leased", leased]),

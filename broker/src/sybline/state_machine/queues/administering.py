@@ -1,4 +1,4 @@
-"""The commands of administrators about queues: create, delete, bind, purge, access lists (Q-1 to Q-7, R-3 to R-6, A-5).
+"""Administrative commands on queues: create, delete, bind, purge, access lists (Q-1 to Q-7, R-3 to R-6, A-5).
 
 Every decision checks in the same order: session and permission, existence, limits.
 """
@@ -43,17 +43,17 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     added = 1 + (command.dead_letter and letters is None)
     if len(state.queues) + added > limits.QUEUES_MAX:
         return Refused(Reason.LIMIT, "queues", (limits.QUEUES_MAX,))
-    refused = _refuse_binding(state, command.routing_key)
+    refused = _check_binding_limits(state, command.routing_key)
     if refused is not None:
         return refused
     return lambda: _create(state, command, config)
 
 
 def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> AnyReply:
-    """Answer a repeated declaration (Q-3): OK, or the first difference.
+    """Reply to a repeated declaration (Q-3) with OK, or with the first difference.
 
-    Programs declare their queues at each start. So a declaration that was right before an administrator changed the
-    limits stays right (Q-9).
+    Programs declare their queues at every start, so a declaration that matched before an administrator changed the
+    limits still matches (Q-9). This compares encodings; `api.declarations` resolves those that mean the same.
     """
     has = existing.config if existing.declared != config else config
     fields = (
@@ -193,8 +193,8 @@ def _remove_unleased(state: State, queue: Queue) -> None:
 
 
 # --- bindings ---
-def _refuse_binding(state: State, key: str) -> Refused | None:
-    """Return why no further queue can be bound to the key; None: one can."""
+def _check_binding_limits(state: State, key: str) -> Refused | None:
+    """Return the rejection if another binding for this key would exceed a limit, or else None."""
     if state.routing.bindings >= limits.BINDINGS_MAX:
         return Refused(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
     if len(state.routing.keys.get(key) or ()) >= limits.QUEUES_PER_KEY_MAX:
@@ -212,7 +212,7 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
         return Refused(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key in queue.keys:
         return Done(changed=False)
-    refused = _refuse_binding(state, command.routing_key)
+    refused = _check_binding_limits(state, command.routing_key)
     if refused is not None:
         return refused
 
