@@ -13,6 +13,7 @@ import yaml
 from sybline import limits
 from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
+from sybline.queue_options import FIELDS
 from sybline_operator.metrics import Metrics
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -128,6 +129,23 @@ def _metrics() -> Iterator[str]:
     )
 
 
+def _queue_options() -> Iterator[str]:
+    yield _table(
+        ("option", "flag", "meaning", "range", "default", "older names"),
+        (
+            (
+                f"`{each.name}`",
+                f"`{each.flags[0]}`",
+                each.help,
+                f"{each.minimum} to {each.maximum:,}",
+                f"the setting `{each.setting}`, initially {f'{each.default:,}' if each.default else 'no limit'}",
+                ", ".join(f"`{name}`" for name in (each.key, *each.flags[1:], each.python_alias) if name),
+            )
+            for each in FIELDS
+        ),
+    )
+
+
 def _limits() -> Iterator[str]:
     yield _table(("what", "limit"), ((what, _with_unit(name, getattr(limits, name))) for what, name in _LIMITS))
 
@@ -168,5 +186,6 @@ REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "settings": _settings,
     "metrics": _metrics,
     "limits": _limits,
+    "queue-options": _queue_options,
     "crd": _crd,
 }
