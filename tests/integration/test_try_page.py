@@ -27,10 +27,10 @@ async def test_a_person_logs_in_and_calls_methods_from_a_browser(tmp_path: Path)
 
             await page.get_by_label("Method").select_option("Queues.CreateQueue")
             await expect(page.get_by_label("Request")).to_have_value('{\n  "name": "orders"\n}')
-            await expect(page.get_by_label("The same with curl")).to_contain_text("/api/v1/Queues/CreateQueue --json")
+            await expect(page.get_by_label("curl command")).to_contain_text("/api/v1/Queues/CreateQueue --json")
             await page.get_by_role("button", name="Send").click()
             await expect(page.locator("#status")).to_have_text("200")
-            await expect(page.get_by_label("Answer")).to_contain_text('"name": "orders"')
+            await expect(page.get_by_label("Response")).to_contain_text('"name": "orders"')
             assert wrong == []
 
             await page.get_by_label("Request").fill('{"name": 7}')

@@ -191,7 +191,7 @@ async def serving_api(
     finally:
         api.log.released.set()
         # No client is left that may call once more.
-        with mock.patch.object(limits, "HOLD_ANSWERS_S_MAX", 0.0), mock.patch.object(server, "_KNOCK_S", 0.001):
+        with mock.patch.object(limits, "HOLD_ANSWERS_S_MAX", 0.0), mock.patch.object(server, "_PORT_POLL_S", 0.001):
             await api.server.drain(0.0)
         api.hasher.close()
         if api.stored is not None:

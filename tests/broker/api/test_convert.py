@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.api.convert import (
     BatchReader,
     MessageIds,
-    NamedIds,
+    RequestedIds,
     content_digest,
     encode_message_heads,
     id_text,
@@ -41,13 +41,13 @@ entry_positions = st.builds(
 def test_an_id_is_sixteen_bytes_and_names_its_position(position: int) -> None:
     message_id = IDS.encode(position)
     assert len(message_id) == 16
-    assert NamedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
+    assert RequestedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
 
 
 def test_an_id_of_another_cluster_or_of_no_entry_has_no_position() -> None:
     foreign = (MessageIds("another").encode(PER_ENTRY), IDS.tag + bytes(8), IDS.tag + b"\xff" * 8, b"\xff" * 16)
     for message_id in foreign:
-        assert NamedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
+        assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
 
 
 def test_the_text_of_an_id_is_that_of_a_uuid() -> None:
@@ -59,7 +59,7 @@ def test_named_ids_are_ranges_that_apply_accepts_and_that_lead_back_to_the_ids(
     known: Sequence[int], foreign: Sequence[bytes]
 ) -> None:
     given_ids = [IDS.encode(position) for position in known] + list(foreign)
-    named = NamedIds(given_ids, IDS)
+    named = RequestedIds(given_ids, IDS)
     assert named.count == len(set(given_ids))
     end = 0
     found = []
@@ -72,7 +72,7 @@ def test_named_ids_are_ranges_that_apply_accepts_and_that_lead_back_to_the_ids(
 
 
 def test_ids_that_no_message_can_have_are_asked_about_in_entry_zero() -> None:
-    named = NamedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
+    named = RequestedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
     assert named.ranges == (PositionRange(0, 2), PositionRange(PER_ENTRY + 1, 1))
     assert named.id_at(0) == b"\xff" * 16
 

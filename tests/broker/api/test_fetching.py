@@ -7,7 +7,7 @@ import pytest
 from sybline import limits
 from sybline.api.convert import MessageIds
 from sybline.api.legacy import fetch as fetching
-from sybline.api.polls import is_yes, polled_note, question_note
+from sybline.api.polls import is_yes, poll_note, poll_query_note
 from sybline.errors import NoLeader
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -195,7 +195,7 @@ async def test_the_leader_remembers_its_own_pollers(api: Api, client: Client, qu
 async def test_a_follower_tells_the_leader_of_a_poller_once_in_a_while(api: Api, client: Client, queue: str) -> None:
     api.log.is_leader = False
     consumer = api.log.proposed[-1].caller.consumer
-    note = polled_note(queue, consumer)
+    note = poll_note(queue, consumer)
     await client.publish(queue, b"a")
     for _ in range(3):
         await client.fetch(queue)
@@ -248,9 +248,9 @@ async def test_reg_w9_a_follower_asks_the_leader_who_polls(api: Api, client: Cli
     api.log.is_leader = False
     api.log.leaders_answer = api.polls.on_note
     api.polls.note(queue, b"another session.")
-    assert is_yes(api.polls.on_note(question_note(queue, consumer)))
+    assert is_yes(api.polls.on_note(poll_query_note(queue, consumer)))
     await client.nack(queue, message_id)
-    assert question_note(queue, consumer) in api.log.notes
+    assert poll_query_note(queue, consumer) in api.log.notes
     assert await client.fetch(queue) == []
 
 
@@ -349,7 +349,7 @@ async def test_a_session_that_takes_no_answers_keeps_a_few_and_waits(
 def long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let calls wait for LONG_MS, and for their message alone: a slow machine ends no wait."""
     monkeypatch.setattr(limits, "FETCH_WAIT_MS_MAX", LONG_MS)
-    monkeypatch.setattr(fetching, "_POLLS_AGAIN_S", HANG_S)
+    monkeypatch.setattr(fetching, "_POLL_REPORT_S", HANG_S)
 
 
 def fetch_later(client: Client, queue: str) -> "asyncio.Task[list[tuple[bytes, bytes]]]":

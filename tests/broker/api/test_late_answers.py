@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from sybline.api.piggyback import LateAnswers
+from sybline.api.piggyback import PiggybackedAcks
 from sybline.state_machine.commands import AnyCommand, Caller, Settle, Tick
 from sybline.state_machine.replies import AnyReply, Done
 
@@ -31,7 +31,7 @@ class FakeLog:
 
 async def test_answers_follow_the_next_command_of_another_caller() -> None:
     log = FakeLog()
-    answers = LateAnswers(log)
+    answers = PiggybackedAcks(log)
     waiting = [asyncio.create_task(answers.propose(ANSWER, deadline_s=5)) for _ in range(2)]
     await asyncio.sleep(0)
     answers.leaving(log.add)
@@ -46,7 +46,7 @@ async def test_answers_follow_the_next_command_of_another_caller() -> None:
 async def test_an_answer_without_company_enters_the_log_alone_and_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sybline.api.piggyback.WAIT_S", 0)
     log = FakeLog()
-    answers = LateAnswers(log)
+    answers = PiggybackedAcks(log)
     assert await answers.propose(ANSWER, deadline_s=5) == Done()
     assert answers._waiting == [], "a log without companions would never take it away"
     answers.proposed(ANSWER)

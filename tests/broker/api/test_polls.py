@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.api.polls import PollMemory, PollReports, is_yes, polled_note, question_note
+from sybline.api.polls import PollMemory, PollReports, is_yes, poll_note, poll_query_note
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
@@ -48,10 +48,10 @@ def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: PollMemory, cl
 
 
 def test_members_tell_and_ask_by_notes(polls: PollMemory) -> None:
-    assert polls.on_note(polled_note("größe", TWO)) == b""
-    assert is_yes(polls.on_note(question_note("größe", ONE)))
-    assert not is_yes(polls.on_note(question_note("größe", TWO)))
-    assert not is_yes(polls.on_note(question_note("other", ONE)))
+    assert polls.on_note(poll_note("größe", TWO)) == b""
+    assert is_yes(polls.on_note(poll_query_note("größe", ONE)))
+    assert not is_yes(polls.on_note(poll_query_note("größe", TWO)))
+    assert not is_yes(polls.on_note(poll_query_note("other", ONE)))
 
 
 @pytest.mark.parametrize("note", [b"", b"P", b"X" + ONE + b"q", b"P" + ONE + b"\xff", b"A"])

@@ -65,7 +65,7 @@ async def test_dead_letters_are_got_rid_of_as_the_refusal_to_delete_their_queue_
         [(message_id, _)] = await client.fetch("q")
         await client.nack("q", message_id)
     deletion = mq.DeleteQueueInfo(queueName="q-dlq")
-    with refused("FAILED_PRECONDITION", "cannot be deleted before it; to empty it, fetch and ack"):
+    with refused("FAILED_PRECONDITION", "cannot be deleted before it; to empty it, purge it"):
         await client.call("DeleteQueue", deletion)
     [(message_id, _)] = await client.fetch("q-dlq", 1)
     await client.ack("q-dlq", message_id)

@@ -4,8 +4,7 @@ import pytest
 
 from sybline.api import refusals
 from sybline.api.error_texts import RESERVED_TEXTS
-from sybline.api.refusals import refusal, unsettled_batch
-from sybline.api.statuses import encode_details
+from sybline.api.refusals import batch_ack_error, encode_details, refusal
 from sybline.state_machine.replies import Reason, Refused, SettleFailure
 
 UUID = "6f1a2b3c-0000-0000-0000-00000000002a"
@@ -39,8 +38,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "q-dlq",
         ("q",),
         "FAILED_PRECONDITION",
-        "dead-letter queue 'q-dlq' belongs to queue 'q' and cannot be deleted before it; "
-        "to empty it, fetch and ack its messages",
+        "dead-letter queue 'q-dlq' belongs to queue 'q' and cannot be deleted before it; to empty it, purge it",
     ),
     Reason.LAST_BINDING: ("q", (), "FAILED_PRECONDITION", "each queue must have at least one routing key: 'q'"),
     Reason.NOT_DEAD_LETTER: ("q", (), "FAILED_PRECONDITION", "'q' is not a dead-letter queue"),
@@ -133,7 +131,7 @@ def test_what_passes_by_itself_tells_when_to_retry() -> None:
 
 def test_reg_w11_a_failed_batch_names_ten_ids_and_counts_all_by_cause() -> None:
     failures = (SettleFailure(0, 9_000, Reason.MESSAGE_NOT_FOUND), SettleFailure(1 << 20, 1_000, Reason.LEASE_LOST))
-    error = unsettled_batch(failures, [UUID] * refusals.UNSETTLED_IDS_NAMED_MAX, 10_000)
+    error = batch_ack_error(failures, [UUID] * refusals.FAILED_IDS_SHOWN_MAX, 10_000)
     assert error.code == "FAILED_PRECONDITION"
     assert error.text.startswith(f"10000 of 10000 ids could not be settled: {UUID}, ")
     assert error.text.count(UUID) == 10

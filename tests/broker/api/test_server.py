@@ -184,7 +184,7 @@ async def test_a_drain_lets_calls_in_flight_finish_and_takes_no_new_ones(api: Ap
 async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients that call without a break have their answers, and then find the port closed."""
     monkeypatch.setattr(limits, "PORT_CLOSES_S_MAX", HANG_S)  # a slow machine closes it late …
-    monkeypatch.setattr(handlers, "_LOOK_S", 0.3)  # … and brings the clients' next calls late
+    monkeypatch.setattr(handlers, "_QUIET_INTERVAL_S", 0.3)  # … and brings the clients' next calls late
 
     async def call_until_refused() -> str:
         async with Client(api.address) as client:

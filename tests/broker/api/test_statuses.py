@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline.api.error_texts import CallError, refuse
-from sybline.api.statuses import code_of, describe, encode_details
+from sybline.api.refusals import code_of, describe, encode_details
 from sybline.api.validation import invalid
 from sybline.errors import (
     Behind,

@@ -10,7 +10,7 @@ import pytest
 from redis.asyncio import Redis
 
 from sybline import limits
-from sybline.api.stored_sessions import ASK_AGAIN_S
+from sybline.api.stored_sessions import REVALIDATE_S
 from sybline.auth.session_store import StoreOptions
 from sybline.client.access import Access
 from sybline.client.connection import Connection
@@ -185,7 +185,7 @@ async def test_clusters_of_a_realm_accept_each_others_logins_and_logouts(options
             there.metadata = client.metadata
             await there.create_queue("q")
             await client.logout()
-            second.clock.now_s += ASK_AGAIN_S
+            second.clock.now_s += REVALIDATE_S
             with refused("UNAUTHENTICATED", NO_AUTH):
                 await there.publish("q", b"a")
 

@@ -46,9 +46,9 @@ REFUSED: list[tuple[Callable[[Any], None], Any, str, str]] = [
     (validation.check_fetch, mq.RequestMessageData(amount=1), "queueName", "queue name cannot be empty"),
     (validation.check_fetch, mq.RequestMessageData(queueName="q"), "amount", "must request more than zero"),
     # Ack, Nack
-    (validation.check_answer, mq.AckUpdate(id=ID), "queueName", "queue name cannot be empty"),
-    (validation.check_answer, mq.AckUpdate(queueName="q"), "id", "id must not be empty"),
-    (validation.check_answer, mq.AckUpdate(queueName="q", id=b"abc"), "id", "invalid UUID (got 3 bytes)"),
+    (validation.check_ack, mq.AckUpdate(id=ID), "queueName", "queue name cannot be empty"),
+    (validation.check_ack, mq.AckUpdate(queueName="q"), "id", "id must not be empty"),
+    (validation.check_ack, mq.AckUpdate(queueName="q", id=b"abc"), "id", "invalid UUID (got 3 bytes)"),
     # CreateQueue
     (validation.check_new_queue, mq.QueueInfo(name="q", size=1), "routingKey", "routingKey cannot be empty"),
     (validation.check_new_queue, mq.QueueInfo(routingKey="k", size=1), "name", "queue name cannot be empty"),
@@ -173,7 +173,7 @@ def test_a_field_out_of_shape_is_named_with_the_known_text(
     [
         (check_message, mq.MessageInfo(routingKey="k", data=bytes(limits.BODY_BYTES_DEFAULT))),
         (validation.check_fetch, mq.RequestMessageData(queueName="q", amount=(1 << 32) - 1)),
-        (validation.check_answer, mq.AckUpdate(queueName="q", id=bytes(16))),
+        (validation.check_ack, mq.AckUpdate(queueName="q", id=bytes(16))),
         (validation.check_new_queue, mq.QueueInfo(routingKey="k", name="q", size=1, retryLimit=0)),
         (validation.check_new_queue, mq.QueueInfo(routingKey="k", name="x" * 251, size=1, hasDLQueue=True)),
         (validation.check_new_queue, mq.QueueInfo(routingKey="k", name="x" * 255, size=1)),

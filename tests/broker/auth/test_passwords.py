@@ -205,7 +205,7 @@ async def test_a_right_password_is_hashed_once_also_if_its_caller_did_not_wait(
     with pytest.raises(asyncio.CancelledError):
         await leaving
     gate.opened.set()
-    await wait_for(lambda: hasher._right, what="the hash is done", deadline_s=DEADLINE_S)
+    await wait_for(lambda: hasher._verified, what="the hash is done", deadline_s=DEADLINE_S)
     hasher.close()  # nothing is hashed any more
     assert await hasher.verify("right", stored, deadline_s=DEADLINE_S)
     with pytest.raises(NotProposed):
@@ -240,7 +240,7 @@ async def test_the_loop_goes_on_while_a_hundred_logins_are_checked() -> None:
 
 async def test_a_hash_as_text_is_the_same_hash_and_none_costs_more_than_todays() -> None:
     hasher = PasswordHasher(pepper=b"pepper")
-    stored = replace(hasher._unmatched, digest=bytes(range(32)))
+    stored = replace(hasher._dummy, digest=bytes(range(32)))
     hasher.close()
     text = write_password_hash(stored)
     assert text.startswith("$scrypt$ln=15,r=8,p=3,keyid=")

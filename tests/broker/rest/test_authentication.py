@@ -116,6 +116,40 @@ async def test_a_web_page_cannot_use_a_password_and_a_browser_is_not_asked_for_o
     assert challenges == [(401, "Bearer"), (401, "Bearer"), (401, "Basic")]
 
 
+async def test_an_image_on_another_site_cannot_fetch_with_a_password_that_the_browser_remembers(site: Site) -> None:
+    await site.create_queue("orders")
+    await site.publish("orders", "x")
+    as_image = {"Sec-Fetch-Site": "cross-site", "Accept": "image/*"}
+    response = await site.ask("GET", "/queue/fetch?queue=orders", None, **basic(), **as_image)
+    assert (response.status, response.headers["www-authenticate"].split()[0]) == (401, "Bearer")
+    assert await site.counts("orders") == (1, 0)
+
+
+async def test_a_guess_that_waited_for_another_request_is_throttled_too(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    callers = site.api.server._gate._password_callers
+    lock, asked = asyncio.Lock(), asyncio.Event()
+    callers._verifying[ADMIN, callers._digest(ADMIN_PASSWORD)] = lock
+    with monkeypatch.context() as patch:
+        patch.setattr(callers, "_check_cache", lambda *_: asked.set())  # as before the first verification
+        await lock.acquire()
+        waiting = asyncio.create_task(who_am_i(site, ADMIN, ADMIN_PASSWORD))
+        await asked.wait()
+    assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD + " ")).status == 200  # caches the password
+    for number in range(limits.FAILED_LOGINS_PER_MINUTE):
+        await who_am_i(site, ADMIN, f"guess {number}")
+    lock.release()
+    assert (await waiting).status == 429
+
+
+async def test_a_cached_password_of_a_disabled_user_has_no_permissions(site: Site) -> None:
+    await site.api.add_user("ann", "ROOT")
+    assert (await site.ask("GET", "/members", None, **basic("ann", "ann"))).status == 200
+    assert (await site.ask("PUT", "/accounts/roles/ann/DENY")).status == 201
+    assert (await site.ask("GET", "/members", None, **basic("ann", "ann"))).status == 403
+
+
 @pytest.mark.parametrize("path", ["/logout", "/Accounts/RenewSession"])
 async def test_methods_about_the_token_need_one(site: Site, path: str) -> None:
     response = await site.ask("POST", path, None, **basic())

@@ -144,13 +144,13 @@ class BodyReader:
             if index != last:
                 if index not in self._cache and index not in ready:
                     began_s = now_s()
-                    ready = await self._bring(deliveries[number : number + _DELIVERIES_AHEAD], within_s)
+                    ready = await self._read_missing(deliveries[number : number + _DELIVERIES_AHEAD], within_s)
                     within_s -= now_s() - began_s
                 last, entry = index, self._entry(index)
             if entry is not None:
                 yield delivery, entry
 
-    async def _bring(self, deliveries: Sequence[Delivery], within_s: float) -> set[int]:
+    async def _read_missing(self, deliveries: Sequence[Delivery], within_s: float) -> set[int]:
         """Read ahead the uncached entries of these deliveries, at least the first, and return their indexes."""
         indexes = dict.fromkeys(delivery.position // _PER_ENTRY for delivery in deliveries)
         missing = [index for index in indexes if index not in self._cache]
@@ -185,10 +185,10 @@ class BodyReader:
         if not isinstance(command, Enqueue):
             raise TypeError(f"entry {index} holds no messages but {type(command).__name__}")
         entry = EntryBodies(command, decode_header(payload).now_ms)
-        self._keep(index, entry)
+        self._add_to_cache(index, entry)
         return entry
 
-    def _keep(self, index: int, entry: EntryBodies) -> None:
+    def _add_to_cache(self, index: int, entry: EntryBodies) -> None:
         self._cache[index] = entry
         self._cache_bytes += entry.cost_bytes
         while self._cache_bytes > self._cache_bytes_max:

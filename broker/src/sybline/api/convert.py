@@ -42,7 +42,7 @@ class MessageIds:
         return self.tag + _POSITION.pack(position)
 
 
-class NamedIds:
+class RequestedIds:
     """The message ids of one call as position ranges. Impossible ids are mapped to positions in entry 0.
 
     No log entry has index 0, so the state machine reports those messages as unknown, while the same command still

@@ -76,7 +76,7 @@ class Credentials:
                 retry_after_s=wait_s,
             )
 
-    async def judge(self, call: Call, username: str, password: str, stored: Credential | None) -> bool:
+    async def verify(self, call: Call, username: str, password: str, stored: Credential | None) -> bool:
         """Return whether the password is correct. Without a credential, return False after the same time.
 
         A password that recently failed against the same credential is not hashed again, because clients often keep
@@ -95,25 +95,27 @@ class Credentials:
         self.check_throttle(call, username)
         return is_right
 
-    async def find_right(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
+    async def match_password(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
         """Like `verify`, but tolerate surrounding whitespace, which is easy to miss in a Secret.
 
         Returns the spelling that matched, or None if the password is wrong.
         """
-        for meant in self.meant_by(password):
-            if await self.judge(call, username, meant, stored):
+        for meant in self.list_spellings(password):
+            if await self.verify(call, username, meant, stored):
                 return meant
         return None
 
-    def failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
-        """Like `record_failure`, for all spellings that `find_right` tried."""
-        return self.failed(call, username, stored, *self.meant_by(password))
+    def record_failed_login(self, call: Call, username: str, stored: Credential | None, password: str) -> CallError:
+        """Like `record_failure`, for all spellings that `match_password` tried."""
+        return self.record_failure(call, username, stored, *self.list_spellings(password))
 
-    def count_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
-        """Count a wrong password in the throttle. A later `failed_login` does not count it twice."""
-        self._throttle.failed(username, call.source(), *(_guess(each, stored) for each in self.meant_by(password)))
+    def record_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
+        """Count a wrong password in the throttle. A later `record_failed_login` does not count it twice."""
+        self._throttle.failed(
+            username, call.source(), *(_guess(each, stored) for each in self.list_spellings(password))
+        )
 
-    def meant_by(self, password: str) -> tuple[str, ...]:
+    def list_spellings(self, password: str) -> tuple[str, ...]:
         """Return the spellings to try: as sent, trimmed, and as release 0.1.0 may have hashed it.
 
         The last one exists only for the password in the settings, so a wrong guess costs no extra hash.
@@ -133,7 +135,7 @@ class Credentials:
         known = await asyncio.to_thread(self._first_admin)
         self.check_throttle(call, username)  # Other attempts may have failed in the meantime.
         if known is None or not hmac.compare_digest(given, ":".join(known).encode()):
-            raise self.failed(call, username, None, password)
+            raise self.record_failure(call, username, None, password)
 
     async def hash(self, call: Call, password: str) -> PasswordHash:
         """Return the hash of a new password, with the same pepper as the hash of the caller's own password."""
@@ -142,7 +144,7 @@ class Credentials:
             password, deadline_s=call.remaining_s(), beside=None if own is None else own.password
         )
 
-    def renew_later(self, credential: Credential, password: str) -> None:
+    def rehash_in_background(self, credential: Credential, password: str) -> None:
         """Rehash a verified password in the background if its hash is weaker than the current parameters.
 
         Only one rehash runs at a time, so that a hashing thread stays free for logins. Others follow at later logins.
@@ -161,7 +163,7 @@ class Credentials:
         except SyblineError as error:  # For example, there is no leader. The old hash remains valid.
             log.info("password_hash_not_renewed", username=credential.username, reason=str(error))
 
-    def failed(self, call: Call, username: str, stored: Credential | None, *passwords: str) -> CallError:
+    def record_failure(self, call: Call, username: str, stored: Credential | None, *passwords: str) -> CallError:
         """Record the wrong passwords that a call tried, and return the error for it."""
         guesses = (_guess(password, stored) for password in passwords)
         self._throttle.failed(username, call.source(), *guesses)

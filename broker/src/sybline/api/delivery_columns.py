@@ -80,9 +80,11 @@ class Columns:
             if len(self.headers) > 1:
                 response.header_numbers.extend(self.header_numbers)
         if facts:
-            self._tell_deaths(response, facts, wall_minus_log_ms)
+            self._add_dead_letters(response, facts, wall_minus_log_ms)
 
-    def _tell_deaths(self, response: pb.ConsumeResponse, facts: Mapping[int, Facts], wall_minus_log_ms: int) -> None:
+    def _add_dead_letters(
+        self, response: pb.ConsumeResponse, facts: Mapping[int, Facts], wall_minus_log_ms: int
+    ) -> None:
         places: dict[Facts | None, int] = {}
         numbers = [places.setdefault(facts.get(each.position), len(places)) for each in self.deliveries]
         response.dead_letters.extend(show_dead_letter(each, wall_minus_log_ms) for each in places)

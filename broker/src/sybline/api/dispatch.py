@@ -18,10 +18,10 @@ from google.protobuf.message import DecodeError
 from sybline import limits
 from sybline.api.call import Call, Context
 from sybline.api.context import ApiParts
-from sybline.api.error_texts import CallError, forget_origin, refuse
+from sybline.api.error_texts import CallError, refuse, strip_traceback
 from sybline.api.gate import Gate
-from sybline.api.preauth import AwaitedRequests, Strangers, check_metadata, check_request_size, read_request
-from sybline.api.statuses import describe, end_with
+from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
+from sybline.api.refusals import abort_call, describe
 from sybline.api.validation import invalid
 from sybline.errors import SyblineError
 
@@ -30,8 +30,8 @@ log = structlog.get_logger(__name__)
 RequestT = TypeVar("RequestT")
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
-_LOOK_S: Final = 0.01  # Busy clients call again within this interval.
-_QUIET_LOOKS: Final = 5  # Several intervals must be quiet, in case this process was descheduled.
+_QUIET_INTERVAL_S: Final = 0.01  # Busy clients call again within this interval.
+_QUIET_INTERVALS: Final = 5  # Several intervals must be quiet, in case this process was descheduled.
 _BUG: Final = refuse("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
@@ -54,11 +54,11 @@ class Edge:
         self._metrics = parts.metrics
         self._gate = gate
         self._request_bytes_max = parts.request_bytes_max
-        self.awaited = AwaitedRequests(parts.read_bytes_max)  # Shared by all services of this port.
+        self.pending = PendingRequests(parts.read_bytes_max)  # Shared by all services of this port.
         # Counted per method, so that a client that leaves health check responses unread cannot block logins.
-        self._strangers = defaultdict[str, Strangers](lambda: Strangers(self.awaited))
-        self._may_answer = asyncio.Event()
-        self._may_answer.set()
+        self._unauthenticated = defaultdict[str, UnauthenticatedCalls](lambda: UnauthenticatedCalls(self.pending))
+        self._may_respond = asyncio.Event()
+        self._may_respond.set()
         self._begun = 0
         self._methods: dict[str, Method[Any]] = {}  # Keyed by path.
 
@@ -70,21 +70,21 @@ class Edge:
         """
         self._methods[path] = method
 
-        async def behave(_: AsyncIterator[bytes], context: Context) -> bytes:
+        async def handle(_: AsyncIterator[bytes], context: Context) -> bytes:
             answer = await self.answer(path, context)
             if isinstance(answer, CallError):
-                await end_with(context, answer)
+                await abort_call(context, answer)
                 return b""  # This is never sent.
             return answer
 
-        return grpc.stream_unary_rpc_method_handler(behave)
+        return grpc.stream_unary_rpc_method_handler(handle)
 
     async def answer(self, path: str, context: Context) -> bytes | CallError:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
-        answer = await self._guarded(path, context, partial(self._serve, path, self._methods[path]))
-        if not self._may_answer.is_set():
-            await self._may_answer.wait()
+        answer = await self._serve_guarded(path, context, partial(self._serve, path, self._methods[path]))
+        if not self._may_respond.is_set():
+            await self._may_respond.wait()
         return answer
 
     def stream_handler(
@@ -92,12 +92,12 @@ class Edge:
     ) -> "grpc.RpcMethodHandler[bytes, bytes]":
         """Return the gRPC handler of a bidirectional streaming method. `serve` returns when the stream ends."""
 
-        async def behave(_: AsyncIterator[bytes], context: Context) -> None:
-            error = await self._guarded(path, context, partial(self._serve_stream, serve))
+        async def handle(_: AsyncIterator[bytes], context: Context) -> None:
+            error = await self._serve_guarded(path, context, partial(self._serve_stream, serve))
             if isinstance(error, CallError):
-                await end_with(context, error)
+                await abort_call(context, error)
 
-        return grpc.stream_stream_rpc_method_handler(behave)
+        return grpc.stream_stream_rpc_method_handler(handle)
 
     async def _serve_stream(self, serve: Callable[[Call], Awaitable[None]], call: Call) -> bytes:
         check_metadata(call.metadata)
@@ -108,21 +108,21 @@ class Edge:
             raise asyncio.CancelledError from error
         return b""
 
-    async def hold_answers(self) -> None:
+    async def hold_responses(self) -> None:
         """Hold back all responses, and wait up to HOLD_ANSWERS_S_MAX until no new calls arrive."""
-        self._may_answer.clear()
+        self._may_respond.clear()
         ends_s = self._clock.monotonic_s() + limits.HOLD_ANSWERS_S_MAX
         quiet = 0
-        while quiet < _QUIET_LOOKS and self._clock.monotonic_s() < ends_s:
+        while quiet < _QUIET_INTERVALS and self._clock.monotonic_s() < ends_s:
             begun = self._begun
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_QUIET_INTERVAL_S)
             quiet = quiet + 1 if begun == self._begun else 0
 
-    def release_answers(self) -> None:
+    def release_responses(self) -> None:
         """Send the responses that were held back."""
-        self._may_answer.set()
+        self._may_respond.set()
 
-    async def _guarded(
+    async def _serve_guarded(
         self, path: str, context: Context, serve: Callable[[Call], Awaitable[bytes]]
     ) -> bytes | CallError:
         """Serve a call, record its metrics, and return its response or error."""
@@ -134,9 +134,9 @@ class Edge:
             return await serve(call)
         except CallError as error:
             code = error.code
-            return forget_origin(error)
+            return strip_traceback(error)
         except SyblineError as error:
-            described = describe(forget_origin(error), call.remaining_s())
+            described = describe(strip_traceback(error), call.remaining_s())
             code = described.code
             return described
         except asyncio.CancelledError:
@@ -157,8 +157,8 @@ class Edge:
             raw = await read_request(call.context, asyncio.timeout(call.remaining_s()))
             check_request_size(raw, self._request_bytes_max)
         else:
-            strangers = self._strangers[path]
-            raw = await strangers.read_request(call.context, deadline_s=call.remaining_s())
+            unauthenticated = self._unauthenticated[path]
+            raw = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
         try:
             request = method.parse(raw)
         except DecodeError as error:

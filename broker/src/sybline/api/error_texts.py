@@ -62,7 +62,7 @@ def refuse(
     return error
 
 
-def forget_origin(error: ErrorT) -> ErrorT:
+def strip_traceback(error: ErrorT) -> ErrorT:
     """Strip the traceback and cause from an error, because their frames keep the possibly large request alive.
 
     Frames refer to tasks, and a task refers to the error that ended it. That cycle would stay in memory until the

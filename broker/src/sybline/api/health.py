@@ -11,10 +11,10 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 _Context: TypeAlias = "grpc.aio.ServicerContext[health_pb2.HealthCheckRequest, health_pb2.HealthCheckResponse]"
-_Answer = health_pb2.HealthCheckResponse
-_SERVING: Final = _Answer(status=_Answer.SERVING)
-_NOT_SERVING: Final = _Answer(status=_Answer.NOT_SERVING)
-_UNKNOWN: Final = _Answer(status=_Answer.SERVICE_UNKNOWN)
+_Response = health_pb2.HealthCheckResponse
+_SERVING: Final = _Response(status=_Response.SERVING)
+_NOT_SERVING: Final = _Response(status=_Response.NOT_SERVING)
+_UNKNOWN: Final = _Response(status=_Response.SERVICE_UNKNOWN)
 
 
 class HealthService(health_pb2_grpc.HealthServicer):
@@ -41,23 +41,23 @@ class HealthService(health_pb2_grpc.HealthServicer):
         """Return the status of a service of this member."""
         if request.service not in self._names:
             await context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
-        return self._answer(request.service)
+        return self._response(request.service)
 
     async def Watch(
         self, request: health_pb2.HealthCheckRequest, context: _Context
     ) -> AsyncIterator[health_pb2.HealthCheckResponse]:
         """Yield the status of a service now and whenever it changes."""
-        told = None
+        sent = None
         while True:
-            changed, is_last, answer = self._changed, self._is_ended, self._answer(request.service)
-            if answer is not told:
-                yield answer
-                told = answer
+            changed, is_last, response = self._changed, self._is_ended, self._response(request.service)
+            if response is not sent:
+                yield response
+                sent = response
             if is_last:
                 return
             await changed.wait()
 
-    def _answer(self, service: str) -> health_pb2.HealthCheckResponse:
+    def _response(self, service: str) -> health_pb2.HealthCheckResponse:
         if service not in self._names:
             return _UNKNOWN
         return _SERVING if self._is_serving else _NOT_SERVING

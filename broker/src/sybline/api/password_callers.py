@@ -56,10 +56,14 @@ class PasswordCallers:
             raise _wrong_password() from error
         # Check this before the cache. Otherwise a throttled client would still learn when a guess is correct.
         self._credentials.check_throttle(call, username)
-        credential = self._recall(call, username, password)
+        credential = self._check_cache(call, username, password)
         if credential is None:
-            async with self._verifying.setdefault((username, self._digest(password)), asyncio.Lock()):
-                credential = self._recall(call, username, password) or await self._verify(call, username, password)
+            lock = self._verifying.setdefault((username, self._digest(password)), asyncio.Lock())
+            has_to_wait = lock.locked()
+            async with lock:
+                if has_to_wait:  # Other guesses may fail during the wait.
+                    self._credentials.check_throttle(call, username)
+                credential = self._check_cache(call, username, password) or await self._verify(call, username, password)
         if self._machine().version < SINCE_VERSION:
             text = "a password is accepted once all members are upgraded; until then, log in and send the token"
             raise refuse("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
@@ -69,31 +73,31 @@ class PasswordCallers:
             raise refuse("FAILED_PRECONDITION", text, reason="LIMIT")
         return caller
 
-    def _recall(self, call: Call, username: str, password: str) -> Credential | None:
+    def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
         """Return the user's credential if this password was verified against it."""
         credential = self._credentials.of(username)
         epoch, digest = self._verified.get(username, (None, b""))
         if credential is None or credential.epoch != epoch:
             return None
-        if any(hmac.compare_digest(digest, self._digest(each)) for each in self._credentials.meant_by(password)):
+        if any(hmac.compare_digest(digest, self._digest(each)) for each in self._credentials.list_spellings(password)):
             return credential
         # Count it before any await, or a burst of guesses would all be compared before the throttle saw one.
-        self._credentials.count_guess(call, username, credential, password)
+        self._credentials.record_guess(call, username, credential, password)
         return None
 
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
         await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
         self._credentials.check_bootstrapped()
         credential = self._credentials.of(username)
-        right = await self._credentials.find_right(call, username, password, credential)
+        right = await self._credentials.match_password(call, username, password, credential)
         if credential is None or right is None:
-            self._credentials.failed_login(call, username, credential, password)
+            self._credentials.record_failed_login(call, username, credential, password)
             raise _wrong_password()
         current = self._credentials.of(username)
         if current is None or current.epoch != credential.epoch:  # The password changed during the hash.
             raise _wrong_password()
         self._credentials.succeeded(call, username)
-        self._credentials.renew_later(credential, right)
+        self._credentials.rehash_in_background(credential, right)
         self._verified[username] = credential.epoch, self._digest(right)
         self._verified.move_to_end(username)
         if len(self._verified) > limits.USERS_MAX:

@@ -25,13 +25,13 @@ from sybline.state_machine.replies import AnyReply
 Take = Callable[[int, Add], int]
 
 
-class EarlyLeases:
+class PiggybackedLeases:
     """Tracks the local consumers that can take messages, by queue. It is a `Companion` of the log."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
         self._takers: dict[str, dict[Take, None]] = {}  # In round-robin order: the most recently served are last.
-        self._coming: dict[str, int] = defaultdict(int)  # Messages since the last batch, for queues with consumers.
+        self._published: dict[str, int] = defaultdict(int)  # Messages since the last batch, for queues with consumers.
 
     def offer(self, queue: str, take: Take) -> None:
         """Call `take` when messages are published to the queue, until it returns 0 or is withdrawn."""
@@ -56,14 +56,14 @@ class EarlyLeases:
         for number, key in enumerate(command.routing_keys):
             for queue in machine.queues_of(key) or ():
                 if queue in self._takers:
-                    self._coming[queue] += messages[number]
+                    self._published[queue] += messages[number]
 
     def leaving(self, add: Add) -> None:
         """Distribute the messages published since the last call, using at most one consumer per message."""
-        if not self._coming:
+        if not self._published:
             return
-        coming, self._coming = self._coming, defaultdict(int)
-        for queue, messages in coming.items():
+        published, self._published = self._published, defaultdict(int)
+        for queue, messages in published.items():
             takers = self._takers.pop(queue, {})
             served: dict[Take, None] = {}
             while messages > 0 and takers:
@@ -82,24 +82,24 @@ class EarlyLeases:
 WAIT_S: Final = 0.01
 
 
-class _Waiting(NamedTuple):
+class _LingeringAck(NamedTuple):
     command: AnyCommand
     deadline_s: float
     left: "asyncio.Future[asyncio.Future[AnyReply]]"  # Resolves to the future of the reply.
 
 
-class LateAnswers:
+class PiggybackedAcks:
     """Holds the acks that linger on this member. It is a `Companion` of the log."""
 
     def __init__(self, log: ReplicatedLog) -> None:
         self._log = log
-        self._waiting: list[_Waiting] = []
-        self._has_company = False
+        self._waiting: list[_LingeringAck] = []
+        self._has_batch = False
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, but share a batch with the next command that arrives within WAIT_S."""
         left: asyncio.Future[asyncio.Future[AnyReply]] = asyncio.get_running_loop().create_future()
-        waiting = _Waiting(command, deadline_s, left)
+        waiting = _LingeringAck(command, deadline_s, left)
         self._waiting.append(waiting)
         try:
             await asyncio.wait((left,), timeout=WAIT_S)
@@ -112,13 +112,13 @@ class LateAnswers:
 
     def proposed(self, _command: AnyCommand) -> None:
         """Record that a command is about to enter the log."""
-        self._has_company = True
+        self._has_batch = True
 
     def leaving(self, add: Add) -> None:
         """Append all lingering acks to the batch, if it has other commands."""
-        if not self._has_company:
+        if not self._has_batch:
             return
-        self._has_company = False
+        self._has_batch = False
         waiting, self._waiting = self._waiting, []
-        for answer in waiting:
-            answer.left.set_result(add(answer.command, deadline_s=answer.deadline_s))
+        for ack in waiting:
+            ack.left.set_result(add(ack.command, deadline_s=ack.deadline_s))

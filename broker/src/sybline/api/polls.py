@@ -20,27 +20,27 @@ _NO: Final = b"\x00"
 _NEVER_S: Final = float("-inf")
 
 
-def _same_length(consumer: bytes) -> bytes:
+def _pad_consumer(consumer: bytes) -> bytes:
     """Pad a consumer id to the fixed length used in notes. Ids of sessions outside the log are shorter."""
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 
-def polled_note(queue: str, consumer: bytes) -> bytes:
+def poll_note(queue: str, consumer: bytes) -> bytes:
     """Return the note that reports a poll to the leader."""
-    return _POLLED + _same_length(consumer) + queue.encode()
+    return _POLLED + _pad_consumer(consumer) + queue.encode()
 
 
-def question_note(queue: str, consumer: bytes) -> bytes:
+def poll_query_note(queue: str, consumer: bytes) -> bytes:
     """Return the note that asks the leader whether another consumer polls. `is_yes` parses the reply."""
-    return _ASKED + _same_length(consumer) + queue.encode()
+    return _ASKED + _pad_consumer(consumer) + queue.encode()
 
 
-def is_yes(answer: bytes) -> bool:
+def is_yes(reply: bytes) -> bool:
     """Return whether the leader knows of another poller."""
-    return answer == _YES
+    return reply == _YES
 
 
-class _Lately:
+class _RecentPollers:
     """The last two distinct pollers of a queue, which suffice to tell any consumer whether another one has polled."""
 
     __slots__ = ("earlier", "earlier_s", "last", "last_s")
@@ -64,7 +64,7 @@ class PollMemory:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._queues: OrderedDict[str, _Lately] = OrderedDict()  # The least recently polled is first.
+        self._queues: OrderedDict[str, _RecentPollers] = OrderedDict()  # The least recently polled is first.
         self.consumers = ReportedConsumers(clock)
 
     def __len__(self) -> int:
@@ -72,21 +72,21 @@ class PollMemory:
 
     def note(self, queue: str, consumer: bytes) -> None:
         """Record a poll."""
-        lately = self._queues.get(queue)
-        if lately is None:
-            lately = self._queues[queue] = _Lately()
+        recent = self._queues.get(queue)
+        if recent is None:
+            recent = self._queues[queue] = _RecentPollers()
             if len(self._queues) > limits.QUEUES_MAX:
                 self._queues.popitem(last=False)
         else:
             self._queues.move_to_end(queue)
-        lately.note(_same_length(consumer), self._clock.monotonic_s())
+        recent.note(_pad_consumer(consumer), self._clock.monotonic_s())
 
     def others_poll(self, queue: str, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
-        lately = self._queues.get(queue)
-        if lately is None:
+        recent = self._queues.get(queue)
+        if recent is None:
             return False
-        age_s = self._clock.monotonic_s() - lately.last_of_others_s(_same_length(consumer))
+        age_s = self._clock.monotonic_s() - recent.last_of_others_s(_pad_consumer(consumer))
         return age_s * 1000 <= limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
 
     def on_note(self, note: bytes) -> bytes:
@@ -109,21 +109,21 @@ class PollReports:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._told_s: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # The oldest report is first.
+        self._reported_s: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # The oldest report is first.
         self._term = -1
 
     def is_due(self, queue: str, consumer: bytes, term: int) -> bool:
         """Return whether to report a poll now, and count it as reported. A new leader gets all reports again."""
         if term != self._term:
-            self._told_s.clear()
+            self._reported_s.clear()
             self._term = term
         now_s = self._clock.monotonic_s()
-        told = self._told_s
+        reported = self._reported_s
         key = (queue, consumer)
-        if (now_s - told.get(key, _NEVER_S)) * 1000 < limits.POLL_REPORT_MS:
+        if (now_s - reported.get(key, _NEVER_S)) * 1000 < limits.POLL_REPORT_MS:
             return False
-        told[key] = now_s
-        told.move_to_end(key)
-        if len(told) > limits.POLL_REPORTS_MAX:
-            told.popitem(last=False)
+        reported[key] = now_s
+        reported.move_to_end(key)
+        if len(reported) > limits.POLL_REPORTS_MAX:
+            reported.popitem(last=False)
         return True

@@ -14,29 +14,29 @@ import grpc
 
 from sybline import limits
 from sybline.api.error_texts import CallError, refuse
-from sybline.api.statuses import end_with
+from sybline.api.refusals import abort_call
 from sybline.api.validation import invalid, too_large
 
 
-async def read_request(context: Any, patience: asyncio.Timeout) -> Any:
+async def read_request(context: Any, scope: asyncio.Timeout) -> Any:
     """Return the request of a call.
 
     Raises:
         CallError: the request is missing, or did not arrive in time.
     """
-    return _present(await _read_next(context, patience))
+    return _require_request(await _read_next(context, scope))
 
 
-async def _read_next(context: Any, patience: asyncio.Timeout) -> Any:
+async def _read_next(context: Any, scope: asyncio.Timeout) -> Any:
     try:
-        async with patience:
+        async with scope:
             return await context.read()
     except TimeoutError as error:
         text = "the request did not arrive, nothing was done"
         raise refuse("DEADLINE_EXCEEDED", text, reason="NOT_APPLIED") from error
 
 
-def _present(request: Any) -> Any:
+def _require_request(request: Any) -> Any:
     if request is grpc.aio.EOF:
         raise invalid("request", "request is missing")
     return request
@@ -69,7 +69,7 @@ def check_metadata(metadata: Iterable[tuple[str, str]]) -> None:
         raise invalid("metadata", text, size, limits.METADATA_BYTES_MAX)
 
 
-class AwaitedRequests:
+class PendingRequests:
     """Bounds the unauthenticated requests that have not fully arrived, across all methods.
 
     Each can buffer up to the maximum request size. A normal request arrives at once, so the oldest is evicted first. It
@@ -78,9 +78,9 @@ class AwaitedRequests:
 
     def __init__(self, request_bytes_max: int) -> None:
         """`request_bytes_max` is the size of the largest request that gRPC accepts."""
-        self._most = max(1, limits.STRANGERS_AWAITED_MAX * limits.MESSAGE_BYTES_MAX // request_bytes_max)
+        self._capacity = max(1, limits.STRANGERS_AWAITED_MAX * limits.MESSAGE_BYTES_MAX // request_bytes_max)
         # The timeout of each request, oldest first, with the earliest time at which it may be evicted.
-        self._patience: OrderedDict[asyncio.Timeout, float] = OrderedDict()
+        self._timeouts: OrderedDict[asyncio.Timeout, float] = OrderedDict()
 
     async def read_next(self, context: Any, *, deadline_s: float) -> Any:
         """Return the next request of a call, or EOF. If too many are pending, evict the oldest.
@@ -88,28 +88,28 @@ class AwaitedRequests:
         Raises:
             CallError: the request did not arrive in time, or is too large.
         """
-        if len(self._patience) >= self._most:
-            oldest, keeps_until_s = self._patience.popitem(last=False)
+        if len(self._timeouts) >= self._capacity:
+            oldest, keeps_until_s = self._timeouts.popitem(last=False)
             if not oldest.expired():
                 oldest.reschedule(keeps_until_s)
         now_s = asyncio.get_running_loop().time()
-        patience = asyncio.timeout_at(now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MAX))
-        self._patience[patience] = now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MIN)
+        scope = asyncio.timeout_at(now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MAX))
+        self._timeouts[scope] = now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MIN)
         try:
-            request = await _read_next(context, patience)
+            request = await _read_next(context, scope)
         finally:
-            self._patience.pop(patience, None)
+            self._timeouts.pop(scope, None)
         # The request stays in memory while the call lasts.
         check_request_size(request, limits.STRANGERS_REQUEST_BYTES_MAX)
         return request
 
 
-class Strangers:
+class UnauthenticatedCalls:
     """Bounds the number of open calls that need no session."""
 
-    def __init__(self, awaited: AwaitedRequests) -> None:
+    def __init__(self, pending: PendingRequests) -> None:
         self._calls = 0
-        self._awaited = awaited
+        self._pending = pending
 
     def admit(self, context: Any) -> None:
         """Count a call until its client has read the response.
@@ -134,7 +134,7 @@ class Strangers:
             CallError: as `admit` and `AwaitedRequests.read_next`, or the request is missing.
         """
         self.admit(context)
-        return _present(await self._awaited.read_next(context, deadline_s=deadline_s))
+        return _require_request(await self._pending.read_next(context, deadline_s=deadline_s))
 
     async def read_requests(self, context: Any) -> AsyncIterator[Any]:
         """Admit a call and yield its requests. An idle client times out and has to call again.
@@ -143,22 +143,22 @@ class Strangers:
             CallError: as `admit` and `AwaitedRequests.read_next`.
         """
         self.admit(context)
-        patience_s = limits.STRANGERS_REQUEST_S_MAX
+        timeout_s = limits.STRANGERS_REQUEST_S_MAX
         while True:
-            request = await self._awaited.read_next(context, deadline_s=patience_s)
+            request = await self._pending.read_next(context, deadline_s=timeout_s)
             if request is grpc.aio.EOF:
                 return
             yield request
 
 
-class OpenServices(grpc.GenericRpcHandler):
+class UnauthenticatedServices(grpc.GenericRpcHandler):
     """Applies these limits to the library services that need no session: health and reflection.
 
     Pass this object instead of the server to their `add_…_to_server` functions.
     """
 
-    def __init__(self, awaited: AwaitedRequests) -> None:
-        self._strangers = Strangers(awaited)
+    def __init__(self, pending: PendingRequests) -> None:
+        self._unauthenticated = UnauthenticatedCalls(pending)
         self._services: list[grpc.GenericRpcHandler] = []
 
     def add_generic_rpc_handlers(self, services: Iterable[grpc.GenericRpcHandler]) -> None:
@@ -177,23 +177,23 @@ class OpenServices(grpc.GenericRpcHandler):
     def _bound(self, handler: Any) -> Any:
         """Wrap a handler in the limits. The wrapper is a bidirectional stream, which fits every kind of call."""
 
-        async def behave(_: AsyncIterator[Any], context: Any) -> None:
+        async def handle(_: AsyncIterator[Any], context: Any) -> None:
             try:
                 await self._serve(handler, context)
             except CallError as error:
-                await end_with(context, error)
+                await abort_call(context, error)
 
-        return grpc.stream_stream_rpc_method_handler(behave, handler.request_deserializer, handler.response_serializer)
+        return grpc.stream_stream_rpc_method_handler(handle, handler.request_deserializer, handler.response_serializer)
 
     async def _serve(self, handler: Any, context: Any) -> None:
         check_metadata(context.invocation_metadata() or ())
         if handler.request_streaming:
-            request: Any = self._strangers.read_requests(context)
+            request: Any = self._unauthenticated.read_requests(context)
         else:
             deadline_s = limits.CALL_DEADLINE_S_DEFAULT
-            request = await self._strangers.read_request(context, deadline_s=deadline_s)
+            request = await self._unauthenticated.read_request(context, deadline_s=deadline_s)
         if not handler.response_streaming:
             await context.write(await handler.unary_unary(request, context))
             return
-        async for answer in (handler.unary_stream or handler.stream_stream)(request, context):
-            await context.write(answer)
+        async for response in (handler.unary_stream or handler.stream_stream)(request, context):
+            await context.write(response)

@@ -6,16 +6,36 @@ gets its status code and text here.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from typing import Any, Final
 
-from sybline.api.error_texts import CallError, Word, escape, no_session, refuse
+import grpc
+from google.protobuf.message import Message
+from google.rpc import (  # type: ignore[import-untyped]  # ships no types
+    error_details_pb2,
+    status_pb2,
+)
+
+from sybline.api.error_texts import CallError, Word, escape, no_leader, no_session, refuse, strip_traceback
+from sybline.errors import (
+    Behind,
+    DeadlinePassed,
+    DiskFull,
+    MembersTooOld,
+    NoLeader,
+    NotProposed,
+    OutcomeUnknown,
+    Overloaded,
+    SyblineError,
+)
+from sybline.membership.configuration import ChangeReason, ChangeRefused
 from sybline.state_machine.replies import Reason, Refused, SettleFailure
 
-UNSETTLED_IDS_NAMED_MAX: Final = 10
-_SOON_S: Final = 1.0  # The retry delay after a transient failure.
+FAILED_IDS_SHOWN_MAX: Final = 10
+_RETRY_AFTER_S: Final = 1.0  # The retry delay after a transient failure.
 _Mapper = Callable[[Refused], CallError]
 
 
+# --- the state machine ---
 def refusal(refused: Refused) -> CallError:
     """Return the error for a command that the state machine rejected."""
     return _MAPPERS[refused.reason](refused)
@@ -36,7 +56,7 @@ def invalid_login() -> CallError:
 def no_users_yet() -> CallError:
     """Return the retryable error for a login before the first administrator exists."""
     text = "the first administrator is not created yet, nothing was done"
-    return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_SOON_S)
+    return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
 
 
 def other_users_password() -> CallError:
@@ -74,13 +94,13 @@ def _frame_missing(refused: Refused) -> CallError:
     return refuse("UNAVAILABLE", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
 
 
-def unsettled(reason: Reason, message_id: str) -> CallError:
+def ack_error(reason: Reason, message_id: str) -> CallError:
     """Return the error for an Ack or Nack of a message that the caller does not hold."""
     code, why = ("FAILED_PRECONDITION", ": lease lost") if reason is Reason.LEASE_LOST else ("NOT_FOUND", "")
     return refuse(code, "could not find item with id: {}" + why, Word(escape(message_id)), reason=reason.name)
 
 
-def unsettled_batch(failures: Iterable[SettleFailure], first_ids: Sequence[str], asked: int) -> CallError:
+def batch_ack_error(failures: Iterable[SettleFailure], first_ids: Sequence[str], asked: int) -> CallError:
     """Return the error for a partly failed BatchAck or BatchNack: the first ids, and counts by reason (B-4)."""
     counts: Counter[str] = Counter()
     for failure in failures:
@@ -141,7 +161,7 @@ def _full_of(unit: str) -> _Mapper:
             Word(unit),
             asked,
             reason=refused.reason.name,
-            retry_after_s=_SOON_S,
+            retry_after_s=_RETRY_AFTER_S,
             facts={"queue": refused.subject},
         )
 
@@ -202,8 +222,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.DEAD_LETTER_NAME_TAKEN: _text("ALREADY_EXISTS", "failed to create new queue: {0} exists already"),
     Reason.DEAD_LETTER_OWNED: _text(
         "FAILED_PRECONDITION",
-        "dead-letter queue {0} belongs to queue {1} and cannot be deleted before it; to empty it, fetch and ack its "
-        "messages",
+        "dead-letter queue {0} belongs to queue {1} and cannot be deleted before it; to empty it, purge it",
     ),
     Reason.LAST_BINDING: _text("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
     Reason.NOT_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
@@ -219,8 +238,8 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.IDEMPOTENCY_CONFLICT: _text("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
     Reason.FRAME_MISSING: _frame_missing,
-    Reason.MESSAGE_NOT_FOUND: lambda refused: unsettled(refused.reason, refused.subject),
-    Reason.LEASE_LOST: lambda refused: unsettled(refused.reason, refused.subject),
+    Reason.MESSAGE_NOT_FOUND: lambda refused: ack_error(refused.reason, refused.subject),
+    Reason.LEASE_LOST: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.USER_EXISTS: lambda _: user_exists(),
     Reason.USER_NOT_FOUND: _text("NOT_FOUND", "user does not exist"),
     Reason.LAST_USER: _text("FAILED_PRECONDITION", "cannot delete all accounts, at least one must remain"),
@@ -234,3 +253,164 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal,
 }
+
+
+# --- membership changes ---
+_CHANGE_CODES: Final[dict[ChangeReason, str]] = {
+    ChangeReason.VERSION: "ABORTED",
+    ChangeReason.PENDING: "FAILED_PRECONDITION",
+    ChangeReason.UNKNOWN_MEMBER: "NOT_FOUND",
+    ChangeReason.ALREADY_MEMBER: "ALREADY_EXISTS",
+    ChangeReason.NOT_CAUGHT_UP: "FAILED_PRECONDITION",
+    ChangeReason.WOULD_BREAK_QUORUM: "FAILED_PRECONDITION",
+    ChangeReason.LEADS: "FAILED_PRECONDITION",
+    ChangeReason.LAST_VOTER: "FAILED_PRECONDITION",
+    ChangeReason.ADDRESS_TAKEN: "ALREADY_EXISTS",
+    ChangeReason.LIMIT: "RESOURCE_EXHAUSTED",
+}
+_TRANSIENT_CHANGE_REASONS: Final = (ChangeReason.PENDING, ChangeReason.NOT_CAUGHT_UP)
+
+
+def change_error(refused: ChangeRefused, member: int = 0) -> CallError:
+    """Return the error for a rejected membership change. `member` is 0 if its id is unknown."""
+    return refuse(
+        _CHANGE_CODES[refused.reason],
+        "{}",
+        _one_line(refused.text),
+        reason=refused.reason.name,
+        retry_after_s=_RETRY_AFTER_S if refused.reason in _TRANSIENT_CHANGE_REASONS else None,
+        facts={"member": member} if member else None,
+    )
+
+
+def unknown_member(member: int) -> CallError:
+    """Return the error for a member that is not in the configuration."""
+    text = "there is no member {} in the cluster"
+    return refuse("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
+
+
+def not_a_voter(member: int) -> CallError:
+    """Return the error for a leadership transfer to a learner."""
+    text = "member {} is a learner and cannot lead: promote it first"
+    return refuse("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
+
+
+def not_transferred(leader: int) -> CallError:
+    """Return the error for a leadership transfer after which `leader` is still the leader."""
+    return refuse(
+        "FAILED_PRECONDITION",
+        "leadership did not move away from member {} in time: no other voter was ready to lead",
+        leader,
+        reason="NOT_TRANSFERRED",
+        retry_after_s=_RETRY_AFTER_S,
+    )
+
+
+def unreachable(address: str, why: str) -> CallError:
+    """Return the error for AddMember when no member at the address proves its identity."""
+    return refuse("FAILED_PRECONDITION", "no member answers at {}: {}", address, _one_line(why), reason="UNREACHABLE")
+
+
+def foreign_member(address: str) -> CallError:
+    """Return the error for AddMember when the member at the address belongs to another cluster."""
+    text = (
+        "the member at {} belongs to another cluster: give it an empty data directory, and start it without "
+        "member.bootstrap"
+    )
+    return refuse("FAILED_PRECONDITION", text, address, reason="STRANGER")
+
+
+def too_old(address: str, state_version: int) -> CallError:
+    """Return the error for AddMember when the member does not support the cluster's state version."""
+    text = "the member at {} runs a version of Sybline that is too old for this cluster, whose state version is {}"
+    return refuse("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
+
+
+def _one_line(text: str) -> Word:
+    """Put a message from replication on one line. Its client-supplied values are validated and need no quoting."""
+    return Word(" ".join(text.split()))
+
+
+# --- exceptions, and gRPC statuses ---
+DETAILS_KEY: Final = "grpc-status-details-bin"
+_DOMAIN: Final = "sybline"
+_UPGRADE_S: Final = 10.0  # The time that a member may need to return from an upgrade.
+_TIMER_S: Final = 0.01  # A timer may fire this much too early.
+
+
+def code_of(error: CallError) -> grpc.StatusCode:
+    """Return the gRPC code."""
+    return grpc.StatusCode[error.code]
+
+
+def encode_details(error: CallError) -> bytes:
+    """Return the value of DETAILS_KEY: a google.rpc.Status with reason, retry delay and field."""
+    status = status_pb2.Status(code=code_of(error).value[0], message=error.text)
+    _add(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.facts))
+    if error.retry_after_s is not None:
+        retry = error_details_pb2.RetryInfo()
+        retry.retry_delay.FromMilliseconds(int(error.retry_after_s * 1000))
+        _add(status, retry)
+    if error.field:
+        bad = error_details_pb2.BadRequest()
+        bad.field_violations.add(field=error.field, description=error.text)
+        _add(status, bad)
+    encoded: bytes = status.SerializeToString(deterministic=True)
+    return encoded
+
+
+async def abort_call(context: "grpc.aio.ServicerContext[Any, Any]", error: CallError) -> None:
+    """Abort a call with an error. The handler must return afterwards.
+
+    gRPC raises AbortError here, stores it in the context, and raises it again after the handler returns. Its traceback
+    refers to the context, and that cycle would keep both, and any unread client data, in memory until the garbage
+    collector runs. So the traceback is stripped.
+    """
+    try:
+        await context.abort(code_of(error), error.text, ((DETAILS_KEY, encode_details(error)),))
+    except grpc.aio.AbortError as aborted:
+        strip_traceback(aborted)
+
+
+def _add(status: status_pb2.Status, detail: Message) -> None:
+    status.details.add().Pack(detail)
+
+
+def describe(error: SyblineError, remaining_s: float) -> CallError:
+    """Map an exception of replication or hashing to a CallError. `remaining_s` is the time left for the call."""
+    if isinstance(error, NoLeader):
+        return no_leader()
+    if isinstance(error, Behind):
+        text = "this member is behind the leader, retry or ask another one"
+        return refuse(error.status, text, reason="BEHIND", retry_after_s=_RETRY_AFTER_S)
+    if isinstance(error, DiskFull):
+        return refuse(
+            error.status,
+            "disk is full on member {}, nothing was done",
+            error.member,
+            reason="DISK_FULL",
+            retry_after_s=error.retry_after_s,
+            facts={"member": error.member},
+        )
+    if isinstance(error, Overloaded):
+        return refuse(
+            error.status,
+            "limit reached: {}, retry in {} s",
+            Word(error.limit),
+            max(1, round(error.retry_after_s)),
+            reason="OVERLOADED",
+            retry_after_s=error.retry_after_s,
+            facts={"limit": error.limit},
+        )
+    if isinstance(error, MembersTooOld):
+        text = "all members have to know this call first, nothing was done: {}"
+        return refuse(error.status, text, Word(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S)
+    if isinstance(error, DeadlinePassed):
+        text = "the deadline passed, the outcome of the call is unknown"
+        return refuse(error.status, text, reason="OUTCOME_UNKNOWN")
+    if isinstance(error, OutcomeUnknown):
+        return outcome_unknown()
+    if isinstance(error, NotProposed) and remaining_s <= _TIMER_S:
+        return refuse(error.status, "the deadline passed, nothing was done", reason="NOT_APPLIED")
+    text = "this member takes no more calls, nothing was done"
+    return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)

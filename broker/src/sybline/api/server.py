@@ -29,7 +29,7 @@ from sybline.api.error_texts import CallError
 from sybline.api.gate import Gate
 from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
-from sybline.api.preauth import OpenServices
+from sybline.api.preauth import UnauthenticatedServices
 from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
 from sybline.api.waiters import LongCalls
 from sybline.util.fail_stop import Die, end_process, supervise
@@ -43,7 +43,7 @@ _SERVICES: Final = (
     ACCOUNTS_SERVICE_NAME,
     STREAMS_SERVICE_NAME,
 )
-_KNOCK_S: Final = 0.01
+_PORT_POLL_S: Final = 0.01
 OPTIONS: Final = (
     # A response may hold one oversized body, possibly published through a member with a higher limit.
     ("grpc.max_send_message_length", limits.BODY_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES),
@@ -168,7 +168,7 @@ class ApiServer:
         await server.start()
         self._server = server
         self._tasks = [
-            supervise(_serve_on(server), name="client API", die=self._die),
+            supervise(_wait_for_termination(server), name="client API", die=self._die),
             supervise(self._long_calls.consumers.keep_reporting(), name="consumer reports", die=self._die),
         ]
 
@@ -194,30 +194,30 @@ class ApiServer:
         if server is not None:
             now_s = asyncio.get_running_loop().time
             ends_s = now_s() + grace_s
-            await self._edge.hold_answers()
+            await self._edge.hold_responses()
             stopping = asyncio.create_task(server.stop(max(0.0, ends_s - now_s())))
-            await self._port_closes()
-            self._edge.release_answers()
+            await self._wait_until_port_closes()
+            self._edge.release_responses()
             await stopping
 
-    async def _port_closes(self) -> None:
+    async def _wait_until_port_closes(self) -> None:
         """Wait until the port rejects connections. gRPC closes it in a thread, without notification."""
         with contextlib.suppress(OSError, TimeoutError):
             async with asyncio.timeout(limits.PORT_CLOSES_S_MAX):
                 while True:
                     _, writer = await asyncio.open_connection(self._host or "localhost", self.port)
                     writer.close()
-                    await asyncio.sleep(_KNOCK_S)
+                    await asyncio.sleep(_PORT_POLL_S)
 
-    def _open_services(self) -> OpenServices:
-        services: Any = OpenServices(self._edge.awaited)
+    def _open_services(self) -> UnauthenticatedServices:
+        services: Any = UnauthenticatedServices(self._edge.pending)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)
         if self._reflection:
             servicer = reflection.aio.ReflectionServicer((*_SERVICES, _HEALTH_NAME, reflection.SERVICE_NAME))
             reflection_pb2_grpc.add_ServerReflectionServicer_to_server(  # type: ignore[no-untyped-call]  # generated
                 servicer, services
             )
-        return cast("OpenServices", services)
+        return cast("UnauthenticatedServices", services)
 
     def _listen(self, server: grpc.aio.Server) -> int:
         address = join_address(self._host or "::", self.port)
@@ -229,6 +229,6 @@ class ApiServer:
             raise OSError(errno.EADDRINUSE, f"cannot listen for gRPC on {address}: in use or not allowed") from error
 
 
-async def _serve_on(server: grpc.aio.Server) -> None:
+async def _wait_for_termination(server: grpc.aio.Server) -> None:
     """Return or raise when the server has ended. The shield is needed because a cancelled wait blocks `stop`."""
     await asyncio.shield(server.wait_for_termination())

@@ -1,7 +1,7 @@
 """Sessions that are stored in Redis instead of the log (ADR-0011).
 
 Redis records which tokens exist, and the log records which sessions are revoked, so a member can safely cache tokens.
-It revalidates them after ASK_AGAIN_S, because another cluster may have revoked the session. While Redis is unreachable,
+It revalidates them after REVALIDATE_S, because another cluster may have revoked them. While Redis is unreachable,
 a cached token stays valid for `sessions.outage_s`.
 """
 
@@ -22,11 +22,11 @@ from sybline.state_machine.accounts.outside import RANDOM_BYTES, SINCE_VERSION, 
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 
-ASK_AGAIN_S: Final = 5.0
+REVALIDATE_S: Final = 5.0
 # The maximum clock skew between clusters that share a realm. A session from another cluster is treated as this much
 # older, so that no revocation misses it.
-CLOCKS_APART_MS: Final = 60_000
-_KNOWN_MAX: Final = limits.SESSIONS_MAX
+CLOCK_SKEW_MS: Final = 60_000
+_CACHE_MAX: Final = limits.SESSIONS_MAX
 
 
 class StoredSessions:
@@ -50,7 +50,7 @@ class StoredSessions:
         self._cluster_id = cluster_id
         self._outage_s = outage_s
         # The cached sessions, each with the time at which the store confirmed it.
-        self._known: OrderedDict[bytes, tuple[StoredSession, float]] = OrderedDict()
+        self._cache: OrderedDict[bytes, tuple[StoredSession, float]] = OrderedDict()
 
     @property
     def is_in_use(self) -> bool:
@@ -87,8 +87,8 @@ class StoredSessions:
 
     async def _find(self, token_hash: bytes) -> StoredSession | None:
         now_s = self._clock.monotonic_s()
-        session, confirmed_s = self._known.get(token_hash, (None, 0.0))
-        if session is not None and now_s - confirmed_s < ASK_AGAIN_S:
+        session, confirmed_s = self._cache.get(token_hash, (None, 0.0))
+        if session is not None and now_s - confirmed_s < REVALIDATE_S:
             return session
         try:
             found = await self._store.get(token_hash)
@@ -96,19 +96,19 @@ class StoredSessions:
             if session is not None and now_s - confirmed_s < self._outage_s:
                 return session
             raise unreachable() from error
-        self._remember(token_hash, found)
+        self._update_cache(token_hash, found)
         return found
 
-    def _remember(self, token_hash: bytes, session: StoredSession | None) -> None:
-        self._known.pop(token_hash, None)
+    def _update_cache(self, token_hash: bytes, session: StoredSession | None) -> None:
+        self._cache.pop(token_hash, None)
         if session is not None:
-            self._known[token_hash] = session, self._clock.monotonic_s()
-            if len(self._known) > _KNOWN_MAX:
-                self._known.popitem(last=False)
+            self._cache[token_hash] = session, self._clock.monotonic_s()
+            if len(self._cache) > _CACHE_MAX:
+                self._cache.popitem(last=False)
 
     def _caller(self, session: StoredSession) -> Caller:
-        apart_ms = 0 if session.cluster == self._cluster_id else CLOCKS_APART_MS
-        return Caller(session.user, outside_consumer(session.random, max(0, session.began_ms - apart_ms)))
+        skew_ms = 0 if session.cluster == self._cluster_id else CLOCK_SKEW_MS
+        return Caller(session.user, outside_consumer(session.random, max(0, session.began_ms - skew_ms)))
 
     # --- login and logout ---
     async def open(self, user: str, began_ms: int, token_hash: bytes, token_ms: int, older_hash: bytes) -> bool:
@@ -166,7 +166,7 @@ class StoredSessions:
     async def _put(self, session: StoredSession, now_ms: int, *, only_existing: bool = False) -> bool:
         keep_ms = session.ends_ms - now_ms + limits.RESUME_WINDOW_MS
         is_stored = await self._store.put(session, keep_ms=keep_ms, only_existing=only_existing)
-        self._remember(session.token_hash, session if is_stored else None)
+        self._update_cache(session.token_hash, session if is_stored else None)
         return is_stored
 
     async def tokens_of_session(self, token_hash: bytes) -> tuple[frozenset[bytes], int]:

@@ -138,7 +138,7 @@ def check_fetch(request: mq_pb2.RequestMessageData) -> None:
         raise invalid("amount", "must request more than zero")
 
 
-def read_mark(headers: Mapping[str, str], key: str) -> bool:
+def read_flag(headers: Mapping[str, str], key: str) -> bool:
     """Parse a boolean header, such as the one that marks a retried GetMessages (wire §3)."""
     value = headers.get(key)
     if value not in (None, "true"):
@@ -153,7 +153,7 @@ def read_wait_ms(value: str) -> int:
     return min(int(value), limits.FETCH_WAIT_MS_MAX)
 
 
-def check_answer(request: mq_pb2.AckUpdate) -> None:
+def check_ack(request: mq_pb2.AckUpdate) -> None:
     """Check Ack and Nack."""
     check_queue_name(request.queueName)
     size = len(request.id)

@@ -16,11 +16,11 @@ from sybline import limits
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiParts
 from sybline.api.error_texts import refuse
-from sybline.api.piggyback import EarlyLeases, LateAnswers
+from sybline.api.piggyback import PiggybackedAcks, PiggybackedLeases
 from sybline.clock import Clock
 from sybline.state_machine.machine import StateMachine
 
-_SOON_S: Final = 1.0
+_RETRY_AFTER_S: Final = 1.0
 
 
 class LongCalls:
@@ -30,11 +30,11 @@ class LongCalls:
         self.ready = ReadyQueues(parts.machine, parts.clock)
         self.consumers = ConsumerDirectory(parts)
         self._consume_streams = 0
-        parts.log.on_applied(self.ready.look, is_awaited=self._awaits_messages)
-        self.early = EarlyLeases(parts.machine)
+        parts.log.on_applied(self.ready.wake_consumers, is_awaited=self._awaits_messages)
+        self.early = PiggybackedLeases(parts.machine)
         parts.log.accompany(self.early)
-        self.answers = LateAnswers(parts.log)
-        parts.log.accompany(self.answers)
+        self.acks = PiggybackedAcks(parts.log)
+        parts.log.accompany(self.acks)
         self._endings: set[asyncio.Event] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
         self.has_ended = False  # Whether this member is shutting down.
@@ -49,7 +49,7 @@ class LongCalls:
         if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or len(self._endings) >= limits.LONG_CALLS_MAX:
             text = "limit reached: {} open streams and waiting calls on this member, {} of them of user {}"
             values = (len(self._endings), self._open[user], user)
-            raise refuse("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_SOON_S)
+            raise refuse("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_RETRY_AFTER_S)
         ending = asyncio.Event()
         self._endings.add(ending)
         self._open[user] += 1
@@ -83,7 +83,7 @@ class LongCalls:
 
 # The pause after a scan, as a multiple of the time that the scan took.
 
-_RESTS: Final = 20  # times as long as a look took
+_SCAN_PAUSE_FACTOR: Final = 20  # times as long as a look took
 
 
 class ReadyQueues:
@@ -93,8 +93,8 @@ class ReadyQueues:
         self._machine = machine
         self._clock = clock
         self._waiting: dict[str, list[asyncio.Event]] = {}
-        self._next_look_s = 0.0
-        self._is_planned = False
+        self._next_scan_s = 0.0
+        self._is_scheduled = False
 
     def are_awaited(self) -> bool:
         """Return whether a consumer waits."""
@@ -113,7 +113,7 @@ class ReadyQueues:
                     await wake.wait()
         except asyncio.CancelledError:
             self.forget(queue, wake)
-            self.look()  # It may have just been woken in place of another consumer.
+            self.wake_consumers()  # It may have just been woken in place of another consumer.
             raise
         self.forget(queue, wake)
 
@@ -125,14 +125,14 @@ class ReadyQueues:
             if not waiting:
                 del self._waiting[queue]
 
-    def look(self) -> None:
+    def wake_consumers(self) -> None:
         """Wake one consumer per ready message in each queue, the longest-waiting first."""
-        if not self._waiting or self._is_planned:
+        if not self._waiting or self._is_scheduled:
             return
         began_s = self._clock.monotonic_s()
-        if began_s < self._next_look_s:
-            self._is_planned = True
-            asyncio.get_running_loop().call_later(self._next_look_s - began_s, self._look_later)
+        if began_s < self._next_scan_s:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_later(self._next_scan_s - began_s, self._run_scheduled_scan)
             return
         machine = self._machine()
         for queue in list(self._waiting):
@@ -148,8 +148,8 @@ class ReadyQueues:
             if not waiting:
                 del self._waiting[queue]
         ended_s = self._clock.monotonic_s()
-        self._next_look_s = ended_s + _RESTS * (ended_s - began_s)
+        self._next_scan_s = ended_s + _SCAN_PAUSE_FACTOR * (ended_s - began_s)
 
-    def _look_later(self) -> None:
-        self._is_planned = False
-        self.look()
+    def _run_scheduled_scan(self) -> None:
+        self._is_scheduled = False
+        self.wake_consumers()

@@ -1,0 +1,1 @@
+"""Password hashes, tokens, the login throttle, role documents and the Redis session store."""

@@ -36,7 +36,7 @@ SALT_BYTES: Final = 16
 DIGEST_BYTES: Final = 32
 PEPPER_CHECK_BYTES: Final = 8
 _PEPPER_CHECK_TEXT: Final = b"sybline pepper check"
-_RIGHT_PASSWORDS_MAX: Final = 10_000  # The size of the cache, at about 200 bytes per entry.
+_VERIFIED_MAX: Final = 10_000  # The size of the cache, at about 200 bytes per entry.
 _HASHING_NICENESS: Final = 10  # The event loop must take priority on a machine with few cores.
 
 
@@ -55,10 +55,10 @@ class PasswordHasher:
             limits.PASSWORD_HASHES_AT_ONCE, thread_name_prefix="password-hash", initializer=_lower_priority
         )
         self._lock = threading.Lock()
-        self._memory_key = secrets.token_bytes(DIGEST_BYTES)
-        self._right: dict[bytes, None] = {}  # The verified passwords, keyed by `_remembered_as`.
-        self._under_way = 0  # Hashes that are running or queued.
-        self._unmatched = self._stored(secrets.token_bytes(SALT_BYTES), digest=b"")
+        self._cache_secret = secrets.token_bytes(DIGEST_BYTES)
+        self._verified: dict[bytes, None] = {}  # The verified passwords, keyed by `_cache_key`.
+        self._in_flight = 0  # Hashes that are running or queued.
+        self._dummy = self._stored(secrets.token_bytes(SALT_BYTES), digest=b"")
 
     @property
     def pepper_check(self) -> bytes:
@@ -96,17 +96,17 @@ class PasswordHasher:
             NotProposed: the deadline passed while the password waited.
             ValueError: a newer version stored the hash, with a scheme that this one does not know.
         """
-        asked = self._unmatched if stored is None else stored
+        asked = self._dummy if stored is None else stored
         if asked.scheme != SCHEME:
             raise ValueError(f"password scheme {asked.scheme!r} is not known to this version")
         peppered = self._peppered(password, asked)
-        if self._remembered_as(peppered, asked) in self._right:
+        if self._cache_key(peppered, asked) in self._verified:
             return True
         return await self._run(partial(self._compare, peppered, asked), deadline_s)
 
     def is_outdated(self, stored: PasswordHash) -> bool:
         """Return whether a hash has a lower scrypt cost than new hashes."""
-        return stored.scheme == SCHEME and _cost(stored) < _cost(self._unmatched)
+        return stored.scheme == SCHEME and _cost(stored) < _cost(self._dummy)
 
     def close(self) -> None:
         """Shut down the pool. Callers whose work is still queued get NotProposed."""
@@ -123,27 +123,27 @@ class PasswordHasher:
             pepper_check=self.pepper_check,
         )
 
-    def _remembered_as(self, password: bytes, stored: PasswordHash) -> bytes:
+    def _cache_key(self, password: bytes, stored: PasswordHash) -> bytes:
         """Return the cache key of a password and its hash. It is keyed with a secret of this process."""
-        return hmac.digest(self._memory_key, stored.salt + stored.digest + password, "sha256")
+        return hmac.digest(self._cache_secret, stored.salt + stored.digest + password, "sha256")
 
     def _compare(self, password: bytes, stored: PasswordHash) -> bool:
         """Verify a password in a hashing thread, and cache a success even if the caller has gone."""
-        name = self._remembered_as(password, stored)
-        if name in self._right:  # Another call verified it while this one was queued.
+        name = self._cache_key(password, stored)
+        if name in self._verified:  # Another call verified it while this one was queued.
             return True
-        is_right = hmac.compare_digest(self._derive_in_full_time(password, stored), stored.digest)
-        if is_right:
+        is_correct = hmac.compare_digest(self._derive_in_full_time(password, stored), stored.digest)
+        if is_correct:
             with self._lock:
-                self._right[name] = None
-                if len(self._right) > _RIGHT_PASSWORDS_MAX:
-                    del self._right[next(iter(self._right))]
-        return is_right
+                self._verified[name] = None
+                if len(self._verified) > _VERIFIED_MAX:
+                    del self._verified[next(iter(self._verified))]
+        return is_correct
 
     def _derive_in_full_time(self, password: bytes, like: PasswordHash) -> bytes:
         """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
         digest = _scrypt(password, like)
-        today = self._unmatched
+        today = self._dummy
         missing = (_cost(today) - _cost(like)) * today.cost_p // _cost(today)
         if missing > 0:  # The time of scrypt is proportional to p.
             _scrypt(password, replace(today, cost_p=missing))
@@ -162,9 +162,9 @@ class PasswordHasher:
 
     def _submit(self, function: Callable[[], T]) -> "Future[T]":
         with self._lock:
-            if self._under_way >= limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX:
+            if self._in_flight >= limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX:
                 raise HashingOverloaded("passwords that wait to be hashed")
-            self._under_way += 1
+            self._in_flight += 1
         try:
             work = self._pool.submit(function)
         except RuntimeError as error:  # The pool is shut down.
@@ -176,7 +176,7 @@ class PasswordHasher:
     def _ended(self, _work: "Future[T] | None" = None) -> None:
         """Count finished work. This runs in a hashing thread, or in the thread that cancelled the work."""
         with self._lock:
-            self._under_way -= 1
+            self._in_flight -= 1
 
     def _peppered(self, password: str, like: PasswordHash) -> bytes:
         """Return the password with the pepper that a hash was made with, if this member knows it."""

@@ -23,7 +23,7 @@ from redis.exceptions import ReadOnlyError, RedisClusterException, RedisError, R
 
 log = structlog.get_logger(__name__)
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 ANSWER_S: Final = 2.0  # The timeout of one command, including retries.
 _SOCKET_S: Final = 0.8
 _RETRIES: Final = 3
@@ -112,7 +112,7 @@ class SessionStore:
         Raises:
             StoreUnreachable: Redis did not respond.
         """
-        raw = await self._ask(lambda: self._redis.get(self._key(token_hash)))
+        raw = await self._execute(lambda: self._redis.get(self._key(token_hash)))
         if raw is None:
             return None
         try:
@@ -133,7 +133,7 @@ class SessionStore:
         """
         raw = msgspec.msgpack.encode(session)
         key = self._key(session.token_hash)
-        return bool(await self._ask(lambda: self._redis.set(key, raw, px=max(1, keep_ms), xx=only_existing)))
+        return bool(await self._execute(lambda: self._redis.set(key, raw, px=max(1, keep_ms), xx=only_existing)))
 
     async def delete(self, token_hash: bytes) -> None:
         """Delete a token.
@@ -141,16 +141,16 @@ class SessionStore:
         Raises:
             StoreUnreachable: Redis did not respond.
         """
-        await self._ask(lambda: self._redis.delete(self._key(token_hash)))
+        await self._execute(lambda: self._redis.delete(self._key(token_hash)))
 
     async def look(self) -> None:
         """Run the health check, which alone clears `trouble`: a Redis that serves reads may still reject writes."""
-        is_healthy = (bool(self.trouble) and await self._start_over()) or await self._passes(self._redis)
+        is_healthy = (bool(self.trouble) and await self._rediscover()) or await self._is_healthy(self._redis)
         if is_healthy and self.trouble:
             self.trouble = ""
             log.info("session_store_reached_again")
 
-    async def _start_over(self) -> bool:
+    async def _rediscover(self) -> bool:
         """Switch to a new client if it passes the health check, and return whether it did.
 
         The current client only knows the nodes that it discovered last, which may all be gone. It is kept otherwise,
@@ -158,14 +158,14 @@ class SessionStore:
         """
         redis, sentinels = _connect(self._options, self._tls)
         try:
-            if await self._passes(redis):
+            if await self._is_healthy(redis):
                 await self._switch_to(redis, sentinels)
         finally:
             if self._redis is not redis:
                 await _close((redis, *sentinels))
         return self._redis is redis
 
-    async def _passes(self, redis: Any) -> bool:
+    async def _is_healthy(self, redis: Any) -> bool:
         """Return whether each primary executes the commands that sessions need."""
 
         async def probe(key: str) -> None:
@@ -222,7 +222,7 @@ class SessionStore:
     def _key(self, token_hash: bytes) -> str:
         return self._prefix + token_hash.hex()
 
-    async def _ask(self, command: Callable[[], Awaitable[Answer]]) -> Answer:
+    async def _execute(self, command: Callable[[], Awaitable[Result]]) -> Result:
         now_s = asyncio.get_running_loop().time
         if now_s() < self._away_until_s:
             raise StoreUnreachable("it did not answer just now")
@@ -233,7 +233,7 @@ class SessionStore:
                 self._away_until_s = now_s() + _AWAY_S
             raise
 
-    async def _try(self, command: Callable[[], Awaitable[Answer]]) -> Answer:
+    async def _try(self, command: Callable[[], Awaitable[Result]]) -> Result:
         running: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._running.add(running)
         try:
@@ -258,10 +258,10 @@ class _Sentinels(Sentinel):
 
     def __init__(self, addresses: Iterable[tuple[str, int]], **options: Any) -> None:
         super().__init__(addresses, **options)  # type: ignore[no-untyped-call]  # redis has no type there
-        self._asking = asyncio.Lock()
+        self._discovery_lock = asyncio.Lock()
 
     async def discover_master(self, service_name: str) -> Any:
-        async with self._asking:
+        async with self._discovery_lock:
             return await super().discover_master(service_name)
 
 

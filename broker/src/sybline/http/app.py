@@ -26,10 +26,10 @@ from sybline.telemetry.metrics import Metrics
 
 UNMATCHED: Final = "unmatched"  # The metrics label of every path without a route.
 _READY_POLL_S: Final = 0.1
-_FRESH: Final = {"cache-control": "no-store"}
-_LONG_S: Final = 0.005  # A metrics page that takes at least this long to render is cached.
-_RESTS: Final = 9  # It is cached for this multiple of its rendering time.
-_OLD_S: Final = 5.0  # It is never cached for longer than this.
+_NO_STORE: Final = {"cache-control": "no-store"}
+_SLOW_RENDER_S: Final = 0.005  # A metrics page that takes at least this long to render is cached.
+_CACHE_FACTOR: Final = 9  # It is cached for this multiple of its rendering time.
+_CACHE_S_MAX: Final = 5.0  # It is never cached for longer than this.
 
 
 class Health(Protocol):
@@ -60,17 +60,17 @@ def build_app(
     async def livez(request: Request) -> Response:
         if request.query_params.get("wait") == "ready":
             await _wait_until_ready(health)
-        return _verdict(health.live())
+        return _health_response(health.live())
 
     async def readyz(_request: Request) -> Response:
-        return _verdict(health.ready())
+        return _health_response(health.ready())
 
     async def metrics_page(request: Request) -> Response:
         if metrics_need_certificate and not has_certificate(request):
             raise HTTPException(403, "a client certificate is required")
         return Response(page.read(), headers={"content-type": CONTENT_TYPE})
 
-    page = _Page(metrics)
+    page = _MetricsCache(metrics)
 
     app = Starlette(
         routes=[
@@ -79,8 +79,8 @@ def build_app(
             *([Route("/metrics", metrics_page, methods=["GET"])] if serves_metrics else []),
             *more,
         ],
-        middleware=[Middleware(_Counted, metrics=metrics)],
-        exception_handlers={HTTPException: _refused, 500: _failed, **error_handlers},
+        middleware=[Middleware(_MetricsMiddleware, metrics=metrics)],
+        exception_handlers={HTTPException: _on_http_error, 500: _on_server_error, **error_handlers},
     )
     app.router.redirect_slashes = False
     return app
@@ -100,7 +100,7 @@ async def _wait_until_ready(health: Health) -> None:
                 await asyncio.sleep(_READY_POLL_S)
 
 
-class _Page:
+class _MetricsCache:
     """Caches the rendered metrics briefly, because rendering thousands of queues is slow."""
 
     def __init__(self, metrics: Metrics) -> None:
@@ -113,27 +113,27 @@ class _Page:
         if began_s >= self._good_until_s:
             self._text = self._metrics.render()
             ended_s = time.monotonic()
-            if ended_s - began_s >= _LONG_S:
-                self._good_until_s = ended_s + min(_RESTS * (ended_s - began_s), _OLD_S)
+            if ended_s - began_s >= _SLOW_RENDER_S:
+                self._good_until_s = ended_s + min(_CACHE_FACTOR * (ended_s - began_s), _CACHE_S_MAX)
         return self._text
 
 
-def _verdict(reason: str) -> Response:
+def _health_response(reason: str) -> Response:
     if reason:
-        return JSONResponse({"message": reason}, status_code=503, headers=_FRESH)
-    return PlainTextResponse("ok\n", headers=_FRESH)
+        return JSONResponse({"message": reason}, status_code=503, headers=_NO_STORE)
+    return PlainTextResponse("ok\n", headers=_NO_STORE)
 
 
-async def _refused(_request: Request, error: Exception) -> Response:
+async def _on_http_error(_request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     return JSONResponse({"message": error.detail}, status_code=error.status_code, headers=error.headers)
 
 
-async def _failed(_request: Request, _error: Exception) -> Response:
+async def _on_server_error(_request: Request, _error: Exception) -> Response:
     return JSONResponse({"message": "internal error"}, status_code=500)
 
 
-class _Counted:
+class _MetricsMiddleware:
     """ASGI middleware that records the route, status and duration of every request."""
 
     def __init__(self, app: ASGIApp, *, metrics: Metrics) -> None:

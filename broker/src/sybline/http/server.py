@@ -32,13 +32,13 @@ log = structlog.get_logger(__name__)
 _BACKLOG: Final = 512
 _FULL_LOG_INTERVAL_S: Final = 60.0
 # Keys in a request's state.
-_PROVED: Final = "client_certificate"
+_HAS_CERTIFICATE: Final = "client_certificate"
 _TAKE_SLOT: Final = "take_slot"
 
 
 def has_certificate(request: Request) -> bool:
     """Return whether the client presented a valid certificate."""
-    return getattr(request.state, _PROVED, False)
+    return getattr(request.state, _HAS_CERTIFICATE, False)
 
 
 def take_slot(request: Request) -> bool:
@@ -57,7 +57,7 @@ class _Connection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
         super().connection_made(transport)
-        self.app_state[_PROVED] = bool(transport.get_extra_info("peercert"))
+        self.app_state[_HAS_CERTIFICATE] = bool(transport.get_extra_info("peercert"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.release()
@@ -230,7 +230,7 @@ class HttpServer:
         connection.opening = opening = asyncio.create_task(self._open(connection, accepted))
         slots.add(connection)
         self._openings.add(opening)
-        opening.add_done_callback(partial(self._opened_or_not, accepted))
+        opening.add_done_callback(partial(self._on_opening_done, accepted))
 
     async def _open(self, connection: _Connection, accepted: socket.socket) -> None:
         """Attach an accepted socket to its connection. With TLS, this includes the handshake."""
@@ -252,7 +252,7 @@ class HttpServer:
             self._server.server_state.connections.discard(connection)
             raise
 
-    def _opened_or_not(self, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
+    def _on_opening_done(self, accepted: socket.socket, opening: asyncio.Task[None]) -> None:
         self._openings.discard(opening)
         if opening.cancelled():  # It may have been cancelled before it started.
             accepted.close()

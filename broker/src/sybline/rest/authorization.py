@@ -9,7 +9,7 @@ from sybline.api.call import TOKEN_KEY, USERNAME_KEY
 from sybline.auth.tokens import is_like_token
 
 
-class Unauthorised(Exception):
+class AuthorizationError(Exception):
     """The `Authorization` header is missing or malformed. The messages match the original Sybline's."""
 
 
@@ -29,27 +29,32 @@ def read_authorization(request: Request) -> Authorization:
     """
     shown = request.headers.get("authorization")
     if shown is None:
-        raise Unauthorised("Unauthorized")
+        raise AuthorizationError("Unauthorized")
     scheme, _, value = shown.partition(" ")
     if scheme.lower() == "bearer" and value:
         return Authorization((("authorization", f"Bearer {value.strip()}"),))
     if scheme.lower() != "basic":
-        raise Unauthorised("Invalid Authorization header")
+        raise AuthorizationError("Invalid Authorization header")
     try:
         pair = base64.b64decode(value.strip(), validate=True).decode()
     except ValueError as error:
-        raise Unauthorised("Invalid base64 encoding") from error
+        raise AuthorizationError("Invalid base64 encoding") from error
     username, colon, secret = pair.partition(":")
     if not colon:
-        raise Unauthorised("Invalid credentials format")
+        raise AuthorizationError("Invalid credentials format")
     # An expired token is never tried as a password, because it would count as a failed login and lock its user out.
     # Neither is anything from a web page: a browser may add a remembered password to the requests of any site.
-    if is_like_token(secret) or "origin" in request.headers:
+    if is_like_token(secret) or _is_from_browser(request):
         return Authorization(((USERNAME_KEY, username), (TOKEN_KEY, secret)))
     return Authorization(password=(username, secret))
 
 
 def challenge(request: Request) -> dict[str, str]:
     """Return the header for a 401. A browser is not asked for a password, so that it has none to remember."""
-    is_browser = "origin" in request.headers or "text/html" in request.headers.get("accept", "")
+    is_browser = _is_from_browser(request) or "text/html" in request.headers.get("accept", "")
     return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="Sybline"'}
+
+
+def _is_from_browser(request: Request) -> bool:
+    """Return whether a browser sent the request. A GET from a link or an image has no `Origin`, but can fetch."""
+    return "origin" in request.headers or "sec-fetch-site" in request.headers

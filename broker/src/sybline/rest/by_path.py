@@ -88,7 +88,7 @@ def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]
             ],
             **_describe_body(each, method.request, in_path, schemas),
             "responses": {
-                "200": {"description": "done", "content": {"application/json": {"schema": answer}}},
+                "200": {"description": "Success", "content": {"application/json": {"schema": answer}}},
                 "default": DEFAULT_ANSWER,
             },
         }
@@ -102,6 +102,6 @@ def _describe_body(route: PathRoute, message: Any, in_path: list[str], schemas: 
     fields = {name: schema for name, schema in whole["properties"].items() if name not in in_path}
     if not fields or route.method == "GET":
         return {}
-    needed = [name for name in whole.get("required", ()) if name not in in_path]
-    schema = {**whole, "properties": fields, "required": needed}
-    return describe_body(schema, is_required=bool(needed) or route.call == "Queues.PurgeQueue")
+    required = [name for name in whole.get("required", ()) if name not in in_path]
+    schema = {**whole, "properties": fields, "required": required}
+    return describe_body(schema, is_required=bool(required) or route.call == "Queues.PurgeQueue")

@@ -110,21 +110,21 @@ class HttpCall(HttpContext):
         """Execute a fetch, and cancel it if the client disconnects (L-2). Other calls always run to completion."""
         try:
             async with asyncio.timeout(None) as scope:
-                watching = asyncio.create_task(self._cancel_at_hang_up(scope))
+                watching = asyncio.create_task(self._cancel_on_disconnect(scope))
                 try:
                     answer = await answering(_FETCH, self)
                 finally:
                     watching.cancel()
         except TimeoutError:
-            answer = _hung_up()
+            answer = _disconnected()
         # The client may have just disconnected. Nothing is awaited between this check and writing the response.
         if self.on_undelivered and await self.request.is_disconnected():
             for requeue in self.on_undelivered:
                 requeue()
-            return _hung_up()
+            return _disconnected()
         return answer
 
-    async def _cancel_at_hang_up(self, scope: asyncio.Timeout) -> None:
+    async def _cancel_on_disconnect(self, scope: asyncio.Timeout) -> None:
         await self._was_read.wait()  # The body arrives through the same `receive`.
         while (await self.request.receive())["type"] != "http.disconnect":
             pass
@@ -158,7 +158,7 @@ class HttpCall(HttpContext):
         return asked
 
 
-def _hung_up() -> CallError:
+def _disconnected() -> CallError:
     """Return the error for a disconnected client. It appears only in the metrics."""
     return refuse("CANCELLED", "the caller closed the connection", reason="CANCELLED")
 
@@ -188,7 +188,7 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
             if unescaped_size > json_bytes_max or size > _ESCAPE_BYTES * request_bytes_max:
                 raise too_large("request", "request exceeds the limit of {} bytes", json_bytes_max)
     except ClientDisconnect as error:
-        raise _hung_up() from error
+        raise _disconnected() from error
     return b"".join(chunks)
 
 

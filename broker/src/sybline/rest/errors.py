@@ -7,7 +7,7 @@ from starlette.responses import JSONResponse, Response
 
 from sybline.api.error_texts import CallError
 from sybline.api.password_callers import WRONG_PASSWORD
-from sybline.rest.authorization import Unauthorised, challenge
+from sybline.rest.authorization import AuthorizationError, challenge
 from sybline.rest.calls import status_of
 
 _NO_SESSION: Final = {"message": "Unauthorized, no consumer token found"}  # The original's text.
@@ -35,4 +35,4 @@ async def _on_unauthorised(request: Request, error: Exception) -> Response:
     return JSONResponse({"message": str(error)}, status_code=401, headers=challenge(request))
 
 
-ERROR_HANDLERS: Final = {CallError: _on_call_error, Unauthorised: _on_unauthorised}
+ERROR_HANDLERS: Final = {CallError: _on_call_error, AuthorizationError: _on_unauthorised}

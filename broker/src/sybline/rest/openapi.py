@@ -6,7 +6,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, ServiceDescriptor
 
 _WHOLE: Final = {"type": "integer", "minimum": 0}
-_LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "a number, as text"}
+_LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "A 64-bit integer, as a string"}
 _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
     FieldDescriptor.TYPE_STRING: {"type": "string"},
     FieldDescriptor.TYPE_BYTES: {"type": "string", "format": "byte"},
@@ -17,7 +17,7 @@ _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
     FieldDescriptor.TYPE_FIXED64: _LONG,
 }
 # The required fields of each request, which proto3 cannot express.
-_NEEDED: Final = {
+_REQUIRED: Final = {
     "MQ.AckUpdate": "queueName id",
     "MQ.AddRoute": "queueName routeName",
     "MQ.AssignRoleRequest": "role username",
@@ -98,7 +98,7 @@ _ERROR: Final = {
 
 
 DEFAULT_ANSWER: Final = {
-    "description": "refused",
+    "description": "Error",
     "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
 }
 
@@ -118,12 +118,12 @@ def describe_api(
                 "tags": [name],
                 **({"security": []} if method.name in without_session else {}),
                 **describe_body(
-                    describe_message(method.input_type, schemas), is_required=method.input_type.full_name in _NEEDED
+                    describe_message(method.input_type, schemas), is_required=method.input_type.full_name in _REQUIRED
                 ),
                 "responses": {
                     "200": {
-                        "description": "done",
-                        "content": {"application/json": {"schema": _answer(method, schemas)}},
+                        "description": "Success",
+                        "content": {"application/json": {"schema": _describe_response(method, schemas)}},
                     },
                     "default": DEFAULT_ANSWER,
                 },
@@ -141,7 +141,11 @@ def describe_api(
             "schemas": schemas,
             "securitySchemes": {
                 "token": {"type": "http", "scheme": "bearer"},
-                "nameAndToken": {"type": "http", "scheme": "basic", "description": "user name, and token or password"},
+                "nameAndToken": {
+                    "type": "http",
+                    "scheme": "basic",
+                    "description": "User name with a token or password",
+                },
             },
         },
     }
@@ -152,7 +156,7 @@ def describe_body(schema: Mapping[str, Any], *, is_required: bool) -> dict[str, 
     return {"requestBody": {"required": is_required, "content": {"application/json": {"schema": schema}}}}
 
 
-def _answer(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
+def _describe_response(method: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
     """Return the response schema. That of Login includes the token, which gRPC sends as metadata."""
     schema = describe_message(method.output_type, schemas)
     if method.name != "Login":
@@ -165,17 +169,17 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
     """Add the schemas of a message and of its nested messages, and return a reference to it."""
     if message.full_name not in schemas:
         schemas[message.full_name] = {}  # Reserve the name first, because messages may be recursive.
-        needed = _NEEDED.get(message.full_name, "").split()
+        required = _REQUIRED.get(message.full_name, "").split()
         properties = {field.name: _field(field, schemas) for field in message.fields}
-        for name in needed:
-            properties[name] = {**properties[name], **_describe_needed(message, message.fields_by_name[name])}
+        for name in required:
+            properties[name] = {**properties[name], **_describe_required(message, message.fields_by_name[name])}
         schemas[message.full_name] = {"type": "object", "properties": properties, "additionalProperties": False}
-        if needed:
-            schemas[message.full_name]["required"] = needed
+        if required:
+            schemas[message.full_name]["required"] = required
     return {"$ref": f"#/components/schemas/{message.full_name}"}
 
 
-def _describe_needed(message: Descriptor, field: Any) -> Mapping[str, Any]:
+def _describe_required(message: Descriptor, field: Any) -> Mapping[str, Any]:
     """Return the constraints and an example for a required field. A default value counts as missing."""
     is_text = field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)
     described: dict[str, Any] = {}

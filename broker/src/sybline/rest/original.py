@@ -18,7 +18,7 @@ from sybline.api.error_texts import CallError, Word
 from sybline.api.validation import invalid
 from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
-from sybline.rest.authorization import Unauthorised
+from sybline.rest.authorization import AuthorizationError
 from sybline.rest.calls import (
     Answering,
     HttpCall,
@@ -57,7 +57,7 @@ def original_routes(answering: Answering) -> Iterator[Route]:
     paths: dict[str, dict[str, Operation]] = {}
     for change in CHANGES:
         paths.setdefault(change.path, {})[change.method] = Operation(
-            partial(_carry_out, answering, change), reads_body=True
+            partial(_serve_change, answering, change), reads_body=True
         )
     reads: tuple[tuple[str, str, Any], ...] = (
         ("POST", "/login", _log_in),
@@ -79,7 +79,7 @@ def original_routes(answering: Answering) -> Iterator[Route]:
 
 
 # --- changes ---
-async def _carry_out(answering: Answering, change: OriginalChange, request: Request) -> Response:
+async def _serve_change(answering: Answering, change: OriginalChange, request: Request) -> Response:
     names = tuple(change.takes["properties"] if change.takes else change.message.DESCRIPTOR.fields_by_name)
 
     def build(body: bytes) -> bytes:
@@ -103,30 +103,32 @@ def _encode(message: type[Message], fields: Fields) -> bytes:
     return built.SerializeToString()
 
 
-def _answered(given: Fields) -> Fields:
+def _ack_fields(given: Fields) -> Fields:
     try:
         return {"queueName": given.get("queue", ""), "id": uuid.UUID(given.get("id", "")).bytes}
     except (ValueError, AttributeError, TypeError) as error:
         raise invalid("id", "id must be a UUID") from error
 
 
-def _all_answered(field: str, given: Fields) -> Fields:
+def _batch_ack_fields(field: str, given: Fields) -> Fields:
     """Return the fields of a batch ack or nack, with the ids under `field`."""
     ids = given.get("ids", [])
     if not isinstance(ids, list):
         raise invalid("ids", "ids must be a list of UUIDs")
-    return {"queueName": given.get("queue", ""), field: [_answered({"id": each})["id"] for each in ids]}
+    return {"queueName": given.get("queue", ""), field: [_ack_fields({"id": each})["id"] for each in ids]}
 
 
-def _all_published(given: Fields) -> Fields:
+def _batch_fields(given: Fields) -> Fields:
     messages = given.get("messages")
     if not isinstance(messages, list) or not all(isinstance(each, dict) for each in messages):
         raise invalid("messages", "messages must be a list of JSON objects")
     names = tuple(_MESSAGE["properties"])
-    return {"messages": [_published(name_fields(each, names, f"messages[{at}].")) for at, each in enumerate(messages)]}
+    return {
+        "messages": [_message_fields(name_fields(each, names, f"messages[{at}].")) for at, each in enumerate(messages)]
+    }
 
 
-def _published(given: Fields) -> Fields:
+def _message_fields(given: Fields) -> Fields:
     data, encoding = given.get("data", ""), given.get("encoding")
     if not isinstance(data, str):
         raise invalid("data", 'data must be text, or base64 with "encoding": "base64"')
@@ -151,14 +153,14 @@ def _object(required: Fields, **optional: Any) -> Fields:
 _TEXT: Final = {"type": "string", "minLength": 1}
 _ID: Final = {"type": "string", "format": "uuid"}
 # A client may send a fetched message back with its queue added, so `data` is accepted and ignored.
-_ANSWER: Final = _object({"queue": _TEXT, "id": _ID}, data={"type": "string"})
-_ANSWERS: Final = _object({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
+_ACK: Final = _object({"queue": _TEXT, "id": _ID}, data={"type": "string"})
+_BATCH_ACK: Final = _object({"queue": _TEXT, "ids": {"type": "array", "items": _ID, "minItems": 1}})
 _MESSAGE: Final = _object(
     {"routingKey": _TEXT, "data": _TEXT}, encoding={"type": "string", "enum": [*_TEXT_ENCODINGS, "base64"]}
 )
 _MESSAGES: Final = _object({"messages": {"type": "array", "items": _MESSAGE}})
-_ACKED: Final = partial(_all_answered, "id")
-_NACKED: Final = partial(_all_answered, "ids")
+_ACKED: Final = partial(_batch_ack_fields, "id")
+_NACKED: Final = partial(_batch_ack_fields, "ids")
 CHANGES: Final = (
     OriginalChange("POST", "/logout", "LogOut", mq_pb2.LogOutRequest, 202, "Accepted"),
     OriginalChange("POST", "/accounts", "CreateUser", mq_pb2.UserCreds, 201, "Created"),
@@ -166,10 +168,10 @@ CHANGES: Final = (
     OriginalChange("PUT", _USERS_ROLE, "AssignRole", mq_pb2.AssignRoleRequest, 201, "Created"),
     OriginalChange("DELETE", _USERS_ROLE, "UnassignRole", mq_pb2.UnassignRoleRequest, 200, "OK"),
     OriginalChange("POST", "/queue/create", "CreateQueue", mq_pb2.QueueInfo, 201, "Created"),
-    OriginalChange("PUT", "/queue/ack", "Ack", mq_pb2.AckUpdate, 202, "Accepted", _answered, _ANSWER),
-    OriginalChange("PUT", "/queue/nack", "Nack", mq_pb2.AckUpdate, 202, "Accepted", _answered, _ANSWER),
+    OriginalChange("PUT", "/queue/ack", "Ack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
+    OriginalChange("PUT", "/queue/nack", "Nack", mq_pb2.AckUpdate, 202, "Accepted", _ack_fields, _ACK),
     OriginalChange(
-        "POST", "/broker/submit", "SubmitMessage", mq_pb2.MessageInfo, 202, "Accepted", _published, _MESSAGE
+        "POST", "/broker/submit", "SubmitMessage", mq_pb2.MessageInfo, 202, "Accepted", _message_fields, _MESSAGE
     ),
     # The original offers these only over gRPC.
     OriginalChange(
@@ -179,11 +181,13 @@ CHANGES: Final = (
         mq_pb2.BatchMessages,
         202,
         "Accepted",
-        _all_published,
+        _batch_fields,
         _MESSAGES,
     ),
-    OriginalChange("PUT", "/queue/batch-ack", "BatchAck", mq_pb2.BatchAckUpdate, 202, "Accepted", _ACKED, _ANSWERS),
-    OriginalChange("PUT", "/queue/batch-nack", "BatchNack", mq_pb2.BatchNackUpdate, 202, "Accepted", _NACKED, _ANSWERS),
+    OriginalChange("PUT", "/queue/batch-ack", "BatchAck", mq_pb2.BatchAckUpdate, 202, "Accepted", _ACKED, _BATCH_ACK),
+    OriginalChange(
+        "PUT", "/queue/batch-nack", "BatchNack", mq_pb2.BatchNackUpdate, 202, "Accepted", _NACKED, _BATCH_ACK
+    ),
 )
 
 
@@ -197,7 +201,7 @@ async def _log_in(answering: Answering, request: Request) -> Response:
         await call.answer(answering, _BROKER + "Login")
     except CallError as error:
         if error.reason == "INVALID_LOGIN":
-            raise Unauthorised("invalid credentials provided") from error
+            raise AuthorizationError("invalid credentials provided") from error
         raise
     return JSONResponse({"token": call.sent["syb-token"]})
 

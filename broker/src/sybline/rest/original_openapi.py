@@ -54,7 +54,7 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
     for path, answer in _READS.items():
         paths.setdefault(prefix + path, {})["get"] = {
             **_describe("GET", path),
-            "responses": {"200": _content("found", "application/json", answer), "default": DEFAULT_ANSWER},
+            "responses": {"200": _content("Success", "application/json", answer), "default": DEFAULT_ANSWER},
         }
     paths[f"{prefix}/info/isLeader"]["get"]["security"] = []
     paths[f"{prefix}/login"] = {
@@ -62,11 +62,14 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
             **_describe("POST", "/login"),
             **describe_body(describe_message(mq_pb2.Credentials.DESCRIPTOR, schemas), is_required=True),
             "security": [],
-            "responses": {"200": _content("done", "application/json", _object(token=_TEXT)), "default": DEFAULT_ANSWER},
+            "responses": {
+                "200": _content("Success", "application/json", _object(token=_TEXT)),
+                "default": DEFAULT_ANSWER,
+            },
         },
         "get": {
             **_describe("GET", "/login"),
-            "responses": {"200": _content("the token is valid", "text/plain", _TEXT), "default": DEFAULT_ANSWER},
+            "responses": {"200": _content("The token is valid", "text/plain", _TEXT), "default": DEFAULT_ANSWER},
         },
     }
     return paths

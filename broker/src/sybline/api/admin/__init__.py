@@ -1,0 +1,1 @@
+"""The administration services: sybline.v1.Admin, Queues and Accounts."""

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from sybline.api.accounts import AccountMethods
 from sybline.api.admin.paging import cut_page
 from sybline.api.audit import note_password_hashes
 from sybline.api.call import Call
@@ -9,7 +10,6 @@ from sybline.api.context import ApiParts
 from sybline.api.convert import read_session_id
 from sybline.api.error_texts import Word, build_text, no_session, refuse
 from sybline.api.gate import Gate, require_token
-from sybline.api.legacy.accounts import AccountMethods
 from sybline.api.refusals import refusal, unknown_user_named
 from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.auth.password_hash_text import write_password_hash

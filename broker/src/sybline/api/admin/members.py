@@ -4,15 +4,6 @@ Replication decides on every change. This module validates and authorizes the ca
 """
 
 from sybline import limits
-from sybline.api.admin.member_errors import (
-    change_refusal,
-    not_a_voter,
-    not_transferred,
-    stranger,
-    too_old,
-    unknown_member,
-    unreachable,
-)
 from sybline.api.admin.member_views import RAFT_ROLES, show_configuration, show_member, show_membership, show_verdict
 from sybline.api.admin.validation import (
     check_address,
@@ -27,6 +18,15 @@ from sybline.api.call import Call
 from sybline.api.context import ApiParts
 from sybline.api.credentials import Credentials
 from sybline.api.gate import Gate
+from sybline.api.refusals import (
+    change_error,
+    foreign_member,
+    not_a_voter,
+    not_transferred,
+    too_old,
+    unknown_member,
+    unreachable,
+)
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import (
     AddLearner,
@@ -92,7 +92,7 @@ class Members:
             log_bytes=facts.log_bytes,
             log_live_bytes=facts.log_live_bytes,
             disk_free_bytes=facts.disk_free_bytes,
-            publishes_refused_because=_show_shortage(self._log.shortage()),
+            publishes_refused_because=_describe_alarm(self._log.shortage()),
             config_sha256=facts.config_sha256,
             settings_pending=facts.settings_pending,
             settings_refused_because=facts.settings_refused_because,
@@ -129,7 +129,7 @@ class Members:
         found = await self._identify(call, request.address)
         view = self._log.membership()
         if found.cluster_uid not in (0, view.configuration.cluster_uid):
-            raise stranger(request.address)
+            raise foreign_member(request.address)
         if found.known_state_version < view.state_version:
             raise too_old(request.address, view.state_version)
         change = AddLearner(found.id, request.name or found.name, request.address)
@@ -238,11 +238,11 @@ class Members:
             )
         except ChangeRefused as error:
             member = 0 if isinstance(change, TakeMessages) else change.id
-            raise change_refusal(error, member) from error
+            raise change_error(error, member) from error
         return show_configuration(after)
 
 
-def _show_shortage(shortage: Shortage | None) -> str:
+def _describe_alarm(shortage: Shortage | None) -> str:
     if shortage is None:
         return ""
     return f"{shortage.resource.value} is almost full on member {shortage.member}"

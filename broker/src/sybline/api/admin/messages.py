@@ -29,12 +29,12 @@ _STATES: Final = {
     DELAYED: pb.MESSAGE_STATE_DELAYED,
     PARKED: pb.MESSAGE_STATE_WAITING,
 }
-_PEEKED: Final = 20  # The default page size.
+_PEEK_PAGE_SIZE: Final = 20  # The default page size.
 _IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # Per call.
 # Per response. It leaves room for the other fields of up to _IDS_MAX messages.
 _BODIES_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2
-_ANSWER_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # The margin covers the framing of each message.
-_LOOKED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the event loop.
+_RESPONSE_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # The margin covers the framing of each message.
+_SCANNED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the event loop.
 
 
 class MessageAdministration:
@@ -64,9 +64,9 @@ class MessageAdministration:
             messages = self._machine().peek_one(request.name, request.id, holder)
         else:
             messages = self._machine().peek(request.name, request.after, holder)
-        found = list(islice(messages, (request.page_size or _PEEKED) + 1))
+        found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
-        page = _fitting(found[: request.page_size or _PEEKED], body_bytes_max)
+        page = _fitting(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
         contents = await self._read(call, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
@@ -74,7 +74,7 @@ class MessageAdministration:
             message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers)
             message.body_offset = request.body_offset
             size += message.ByteSize()
-            if response.messages and size > _ANSWER_BYTES_MAX:
+            if response.messages and size > _RESPONSE_BYTES_MAX:
                 break
             response.messages.append(message)
         if len(response.messages) < len(found):
@@ -177,14 +177,14 @@ class MessageAdministration:
         found: list[int] = []
         if self._machine().queue(queue) is None:
             raise queue_not_found(queue)
-        looked = 0
-        for peeked in islice(self._machine().peek(queue, after), _LOOKED_AT_ONCE):
-            looked, after = looked + 1, peeked.key
+        scanned = 0
+        for peeked in islice(self._machine().peek(queue, after), _SCANNED_AT_ONCE):
+            scanned, after = scanned + 1, peeked.key
             if peeked.state == READY and peeked.facts is not None and peeked.facts.reason == reason:
                 found.append(peeked.position)
                 if len(found) == amount:
                     return _ranges(found), after
-        return _ranges(found), after if looked == _LOOKED_AT_ONCE else 0
+        return _ranges(found), after if scanned == _SCANNED_AT_ONCE else 0
 
 
 def _fitting(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:

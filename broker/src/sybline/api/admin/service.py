@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
+from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
@@ -14,7 +15,6 @@ from sybline.api.context import ApiParts
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Edge, Method, Service
 from sybline.api.gate import Gate
-from sybline.api.legacy.accounts import AccountMethods
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline.v1 import admin_pb2 as admin
 

@@ -1,0 +1,1 @@
+"""MQ.MQEndpoints, the frozen unary API of the original Sybline."""

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 
 from sybline.api.call import Call
 from sybline.api.context import ApiParts
-from sybline.api.convert import MessageIds, NamedIds, id_text
+from sybline.api.convert import MessageIds, RequestedIds, id_text
 from sybline.api.dispatch import OK_STATUS
 from sybline.api.gate import Gate
-from sybline.api.polls import is_yes, question_note
-from sybline.api.refusals import UNSETTLED_IDS_NAMED_MAX, unsettled, unsettled_batch
-from sybline.api.validation import check_answer, check_ids
+from sybline.api.polls import is_yes, poll_query_note
+from sybline.api.refusals import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
+from sybline.api.validation import check_ack, check_ids
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Return, Settle
 from sybline.state_machine.replies import AnyReply, Settled, SettleFailure
@@ -27,60 +27,60 @@ class Settling:
 
     async def ack(self, call: Call, request: mq_pb2.AckUpdate) -> bytes:
         """Ack one message."""
-        check_answer(request)
-        return await self._settle(call, request.queueName, (request.id,), Action.ACK)
+        check_ack(request)
+        return await self._ack(call, request.queueName, (request.id,), Action.ACK)
 
     async def nack(self, call: Call, request: mq_pb2.AckUpdate) -> bytes:
         """Nack one message, which counts as a failed attempt."""
-        check_answer(request)
-        return await self._return(call, request.queueName, (request.id,), Action.ACK)
+        check_ack(request)
+        return await self._nack(call, request.queueName, (request.id,), Action.ACK)
 
     async def batch_ack(self, call: Call, request: mq_pb2.BatchAckUpdate) -> bytes:
         """Ack several messages."""
         check_ids(request.queueName, request.id, field="id")
-        return await self._settle(call, request.queueName, request.id, Action.BATCH_ACK)
+        return await self._ack(call, request.queueName, request.id, Action.BATCH_ACK)
 
     async def batch_nack(self, call: Call, request: mq_pb2.BatchNackUpdate) -> bytes:
         """Nack several messages, which counts as a failed attempt for each."""
         check_ids(request.queueName, request.ids, field="ids")
-        return await self._return(call, request.queueName, request.ids, Action.BATCH_ACK)
+        return await self._nack(call, request.queueName, request.ids, Action.BATCH_ACK)
 
-    async def _settle(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
+    async def _ack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
-        named, is_batch = NamedIds(ids, self._ids), action is Action.BATCH_ACK
+        named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         reply = await self._gate.carry_out(call, Settle(call.caller, queue, named.ranges, is_batch))
-        return _answer(reply, named, is_batch=is_batch)
+        return _build_response(reply, named, is_batch=is_batch)
 
-    async def _return(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
+    async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
-        named, is_batch = NamedIds(ids, self._ids), action is Action.BATCH_ACK
+        named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         others_poll = await self._others_poll(call, queue)
         reply = await self._gate.carry_out(call, Return(call.caller, queue, named.ranges, is_batch, others_poll))
-        return _answer(reply, named, is_batch=is_batch)
+        return _build_response(reply, named, is_batch=is_batch)
 
     async def _others_poll(self, call: Call, queue: str) -> bool:
         """Return whether, as far as the leader knows, another session polls the queue (N-6)."""
         consumer = call.caller.consumer
         if self._log.status().role == "leader":
             return self._polls.others_poll(queue, consumer)
-        return is_yes(await self._gate.catch_up(call, note=question_note(queue, consumer)))
+        return is_yes(await self._gate.catch_up(call, note=poll_query_note(queue, consumer)))
 
 
-def _answer(reply: AnyReply, named: NamedIds, *, is_batch: bool) -> bytes:
+def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> bytes:
     assert isinstance(reply, Settled)
     if not reply.failed:
         return OK_STATUS
     first = _first_ids(reply.failed, named)
     if is_batch:
-        raise unsettled_batch(reply.failed, first, named.count)
-    raise unsettled(reply.failed[0].reason, first[0])
+        raise batch_ack_error(reply.failed, first, named.count)
+    raise ack_error(reply.failed[0].reason, first[0])
 
 
-def _first_ids(failed: Sequence[SettleFailure], named: NamedIds) -> list[str]:
+def _first_ids(failed: Sequence[SettleFailure], named: RequestedIds) -> list[str]:
     """Return the first few ids that failed."""
     ids: list[str] = []
     for failure in failed:
-        room = UNSETTLED_IDS_NAMED_MAX - len(ids)
+        room = FAILED_IDS_SHOWN_MAX - len(ids)
         end = failure.position + min(failure.count, room)
         ids += [id_text(named.id_at(position)) for position in range(failure.position, end)]
     return ids

@@ -14,10 +14,10 @@ from sybline.api.bodies import BodyReader
 from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.api.context import ApiParts
 from sybline.api.gate import Gate
-from sybline.api.legacy.slow_readers import Readers
-from sybline.api.polls import PollReports, polled_note
+from sybline.api.legacy.slow_readers import LargeResponses
+from sybline.api.polls import PollReports, poll_note
 from sybline.api.refusals import forbidden, queue_not_found, refusal
-from sybline.api.validation import check_fetch, read_mark, read_wait_ms
+from sybline.api.validation import check_fetch, read_flag, read_wait_ms
 from sybline.api.waiters import LongCalls
 from sybline.errors import NotApplied, SyblineError
 from sybline.replication.interface import Add
@@ -28,12 +28,12 @@ from sybline.state_machine.sizes import average_size
 from sybline.v1 import mq_pb2
 
 _NOTHING = b""  # An empty MessageCollection, encoded.
-_POLLS_AGAIN_S = 5.0  # A long poll is reported this often, before the leader forgets it (N-6).
+_POLL_REPORT_S = 5.0  # A long poll is reported this often, before the leader forgets it (N-6).
 _WITHHELD_S = 0.25  # The retry interval while the ready messages are withheld from this consumer.
 
 
 class _EarlyFetch:
-    """A long poll whose Checkout is piggybacked on a publish; see `EarlyLeases`."""
+    """A long poll whose Checkout is piggybacked on a publish; see `PiggybackedLeases`."""
 
     def __init__(self, command: Checkout, deadline_s: float, wake: asyncio.Event) -> None:
         self._command = command
@@ -62,13 +62,13 @@ class Fetching:
         self._reports = PollReports(parts.clock)
         self._bodies = bodies
         self._long_calls = long_calls
-        self._readers = Readers()
-        self._giving_back: set[asyncio.Task[None]] = set()  # The event loop holds only weak references to tasks.
+        self._large_responses = LargeResponses()
+        self._requeue_tasks: set[asyncio.Task[None]] = set()  # The event loop holds only weak references to tasks.
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
         check_fetch(request)
-        is_repeated = read_mark(call.headers, REPEATED_KEY)
+        is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
         queue, caller = request.queueName, call.caller
         await self._gate.admit(call, Action.GET_MESSAGES, (queue,))
@@ -77,11 +77,11 @@ class Fetching:
         note = b"" if has_work is None else self._note_poll(queue, caller)
         if has_work is not None and self._machine().may_consume(queue, caller.user):
             self._long_calls.consumers.polled(call, queue, amount)
-        answer = _NOTHING
+        response = _NOTHING
         if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
-            answer = await self._lease(call, queue, amount, is_repeated=is_repeated)
-        if answer or not wait_ms:
-            return answer
+            response = await self._lease(call, queue, amount, is_repeated=is_repeated)
+        if response or not wait_ms:
+            return response
         return await self._wait_and_lease(call, queue, amount, wait_ms / 1000)
 
     async def _wait_and_lease(self, call: Call, queue: str, amount: int, wait_s: float) -> bytes:
@@ -98,16 +98,16 @@ class Fetching:
                 if has_work is None:
                     raise queue_not_found(queue)
                 if has_work:
-                    if answer := await self._lease(call, queue, amount, is_repeated=False):
-                        return answer
+                    if response := await self._lease(call, queue, amount, is_repeated=False):
+                        return response
                 elif self._machine().ready_messages(queue):
                     # They are withheld from this consumer (N-6), which may have been woken in place of another one.
-                    ready.look()
+                    ready.wake_consumers()
                     await asyncio.sleep(_WITHHELD_S)
                 else:
                     wake.clear()
-                    if answer := await self._wait_for_message(call, queue, amount, wake, min(left_s, _POLLS_AGAIN_S)):
-                        return answer
+                    if response := await self._wait_for_message(call, queue, amount, wake, min(left_s, _POLL_REPORT_S)):
+                        return response
                     if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
                         with suppress(SyblineError):  # Without a leader, the client's next call fails.
                             await self._gate.catch_up(call, note=note)
@@ -124,14 +124,14 @@ class Fetching:
             await self._long_calls.ready.wait_within(queue, wake, within_s)
         except asyncio.CancelledError:
             if fetch.reply is not None:
-                fetch.reply.add_done_callback(partial(self._give_back, call.caller, queue))
+                fetch.reply.add_done_callback(partial(self._requeue, call.caller, queue))
             raise
         finally:
             self._long_calls.early.withdraw(queue, fetch.take)
         if fetch.reply is None:
             return _NOTHING
         with suppress(NotApplied):  # The messages are then leased once they are ready.
-            return await self._answer_lease(call, queue, fetch.reply, is_repeated=False)
+            return await self._deliver_lease(call, queue, fetch.reply, is_repeated=False)
         return _NOTHING
 
     async def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> bytes:
@@ -143,9 +143,9 @@ class Fetching:
             caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms(), is_repeated and knows_repeated
         )
         leasing = asyncio.create_task(self._gate.carry_out(call, command))
-        return await self._answer_lease(call, queue, leasing, is_repeated=is_repeated)
+        return await self._deliver_lease(call, queue, leasing, is_repeated=is_repeated)
 
-    async def _answer_lease(
+    async def _deliver_lease(
         self, call: Call, queue: str, leasing: "asyncio.Future[AnyReply]", *, is_repeated: bool
     ) -> bytes:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""
@@ -154,21 +154,21 @@ class Fetching:
             if isinstance(reply, Refused):
                 raise refusal(reply)
             assert isinstance(reply, CheckedOut)
-            answer = await self._answer(call, reply)
+            response = await self._encode_response(call, reply)
         except (asyncio.CancelledError, SyblineError):
             if not is_repeated:  # After a retry, the client may already be processing some of these messages.
-                leasing.add_done_callback(partial(self._give_back, call.caller, queue))
+                leasing.add_done_callback(partial(self._requeue, call.caller, queue))
             raise
         if not is_repeated and isinstance(call.context, HttpContext):
-            call.context.on_undelivered.append(partial(self._give_back, call.caller, queue, leasing))
-        return answer
+            call.context.on_undelivered.append(partial(self._requeue, call.caller, queue, leasing))
+        return response
 
-    async def _answer(self, call: Call, reply: CheckedOut) -> bytes:
+    async def _encode_response(self, call: Call, reply: CheckedOut) -> bytes:
         if sum(each.count * average_size(each.size_bytes) for each in reply.deliveries) > limits.LARGE_ANSWER_BYTES:
-            await self._readers.wait_for_place(call)
+            await self._large_responses.acquire_slot(call)
         return b"".join(await self._bodies.read(reply.deliveries, within_s=call.remaining_s()))
 
-    def _give_back(self, caller: Caller, queue: str, leasing: "asyncio.Future[AnyReply]") -> None:
+    def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[AnyReply]") -> None:
         """Requeue the messages of an undelivered response. If that fails, their leases expire."""
         if leasing.cancelled() or leasing.exception() is not None:
             return
@@ -179,9 +179,9 @@ class Fetching:
             return  # The session's next fetch returns the messages.
         ranges = sorted((each.position, each.count) for each in reply.deliveries)
         command = Return(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
-        giving_back = asyncio.create_task(self._propose(command))
-        self._giving_back.add(giving_back)
-        giving_back.add_done_callback(self._giving_back.discard)
+        task = asyncio.create_task(self._propose(command))
+        self._requeue_tasks.add(task)
+        task.add_done_callback(self._requeue_tasks.discard)
 
     async def _propose(self, command: Return) -> None:
         with suppress(SyblineError):
@@ -195,7 +195,7 @@ class Fetching:
             return b""
         if not self._reports.is_due(queue, caller.consumer, status.term):
             return b""
-        return polled_note(queue, caller.consumer)
+        return poll_note(queue, caller.consumer)
 
     def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
         """Return whether the local state has something to lease or renew, or None for an unknown queue."""

@@ -7,7 +7,7 @@ from sybline.api.credentials import Credentials
 from sybline.api.dispatch import OK_STATUS
 from sybline.api.gate import Gate, require_token
 from sybline.api.refusals import invalid_login, refusal
-from sybline.api.validation import check_credentials, read_mark
+from sybline.api.validation import check_credentials, read_flag
 from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.state_machine.accounts.outside import is_outside
 from sybline.state_machine.commands import CloseSession, OpenSession
@@ -33,7 +33,7 @@ class SessionMethods:
     async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
         """Verify a password. The response headers carry the user name and the token, and no other key (wire §3)."""
         check_credentials(request)
-        is_in_log = read_mark(call.headers, IN_LOG_KEY)
+        is_in_log = read_flag(call.headers, IN_LOG_KEY)
         await self._gate.catch_up(call)  # The password may have just changed.
         self._credentials.check_bootstrapped()
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
@@ -43,7 +43,7 @@ class SessionMethods:
             if await self._open(call, credential, began_ms, token, is_in_log=is_in_log):
                 pair = ((USERNAME_KEY, credential.username), (TOKEN_KEY, token))
                 await call.context.send_initial_metadata(pair)
-                self._credentials.renew_later(credential, password)
+                self._credentials.rehash_in_background(credential, password)
                 return OK_STATUS
         raise invalid_login()
 
@@ -64,9 +64,9 @@ class SessionMethods:
         """Return the user's credential, and the password in the spelling that is stored."""
         username = trim(request.username)  # User names have no whitespace, but a Secret may end with a newline.
         credential = self._credentials.of(username)
-        password = await self._credentials.find_right(call, username, request.password, credential)
+        password = await self._credentials.match_password(call, username, request.password, credential)
         if credential is None or password is None:
-            raise self._credentials.failed_login(call, username, credential, request.password)
+            raise self._credentials.record_failed_login(call, username, credential, request.password)
         self._credentials.succeeded(call, username)
         return credential, password
 

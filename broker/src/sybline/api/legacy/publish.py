@@ -5,32 +5,21 @@ This is on the hot path: it makes one pass over a batch and allocates no extra p
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
 
 from sybline import limits
+from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import IDEMPOTENCY_KEY, Call
 from sybline.api.context import ApiParts
 from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_texts import CallError, refuse
 from sybline.api.gate import Gate
 from sybline.api.refusals import refusal
 from sybline.api.validation import check_batch_count, check_idempotency_key, check_message
-from sybline.replication.interface import ReplicatedLog
-from sybline.replication.pressure import Resource
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Enqueue
 from sybline.state_machine.queues.publishing import refuse_runs
 from sybline.state_machine.replies import Refused
 from sybline.v1 import mq_pb2
-
-_NEW_RETRY_S: Final = 1.0
-_NEW_TEXT: Final = "nothing was done: this cluster is new, and takes messages once it has {} voting members"
-_SHORTAGE_RETRY_S: Final = 10.0
-_SHORTAGE_TEXTS: Final = {
-    Resource.DISK: "disk is almost full on member {}",
-    Resource.MEMORY: "memory is almost full on member {}",
-}
 
 
 class Publishing:
@@ -85,14 +74,14 @@ class Publishing:
             key or "",
             b"" if key is None else content_digest(content),
         )
-        closed = refuse_messages(self._log)
-        if closed is None:
+        blocker = find_publish_blocker(self._log)
+        if blocker is None:
             await self._gate.carry_out(call, command)
-        elif not await self._is_repeat(call, command):
-            raise closed
+        elif not await self._is_duplicate(call, command):
+            raise blocker
         return OK_STATUS
 
-    async def _is_repeat(self, call: Call, command: Enqueue) -> bool:
+    async def _is_duplicate(self, call: Call, command: Enqueue) -> bool:
         """Return whether the command duplicates a stored one. A duplicate succeeds even under backpressure (P-1).
 
         Raises:
@@ -105,24 +94,3 @@ class Publishing:
         if isinstance(reply, Refused):
             raise refusal(reply)
         return reply is not None
-
-
-def refuse_messages(log: ReplicatedLog) -> CallError | None:
-    """Return the error that blocks publishes now, or None. Consumers are never blocked.
-
-    A new cluster waits for its voters. Later, the leader or too many members may have a disk or memory alarm (Z-5).
-    """
-    awaited = log.voters_awaited()
-    if awaited:
-        return refuse("UNAVAILABLE", _NEW_TEXT, awaited, reason="TOO_FEW_VOTERS", retry_after_s=_NEW_RETRY_S)
-    shortage = log.shortage()
-    if shortage is None:
-        return None
-    return refuse(
-        "RESOURCE_EXHAUSTED",
-        _SHORTAGE_TEXTS[shortage.resource],
-        shortage.member,
-        reason=f"{shortage.resource.name}_FULL",
-        retry_after_s=_SHORTAGE_RETRY_S,
-        facts={"member": shortage.member},
-    )

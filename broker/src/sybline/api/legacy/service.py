@@ -2,13 +2,13 @@
 
 from typing import Any, Final
 
+from sybline.api.accounts import AccountMethods
 from sybline.api.bodies import BodyReader
 from sybline.api.context import ApiParts
 from sybline.api.convert import MessageIds
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Edge, Method, Service
 from sybline.api.gate import Gate
-from sybline.api.legacy.accounts import AccountMethods
 from sybline.api.legacy.ack import Settling
 from sybline.api.legacy.fetch import Fetching
 from sybline.api.legacy.leader import LeaderMethod

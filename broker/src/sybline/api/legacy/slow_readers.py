@@ -12,29 +12,29 @@ from sybline.api.call import Call
 from sybline.errors import DeadlinePassed
 
 
-class Readers:
+class LargeResponses:
     """Counts the large responses in flight to each session."""
 
     def __init__(self) -> None:
         # Only calls keep a reference to the semaphore of their session, so the last one removes it.
-        self._places: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+        self._slots: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
 
-    async def wait_for_place(self, call: Call) -> None:
+    async def acquire_slot(self, call: Call) -> None:
         """Wait until the session may have another large response in flight. The slot is held until the call ends.
 
         Raises:
             DeadlinePassed: the client did not read the earlier responses in time.
         """
         consumer = call.caller.consumer
-        places = self._places.get(consumer)
-        if places is None:
-            places = asyncio.Semaphore(limits.LARGE_ANSWERS_PER_SESSION_MAX)
-            self._places[consumer] = places
+        slots = self._slots.get(consumer)
+        if slots is None:
+            slots = asyncio.Semaphore(limits.LARGE_ANSWERS_PER_SESSION_MAX)
+            self._slots[consumer] = slots
         try:
             async with asyncio.timeout(call.remaining_s()):
-                await places.acquire()
+                await slots.acquire()
         except TimeoutError as error:
             raise DeadlinePassed("the session does not take its earlier answers") from error
 
         context: Any = call.context
-        context.add_done_callback(lambda _: places.release())
+        context.add_done_callback(lambda _: slots.release())

@@ -1,0 +1,1 @@
+"""sybline.v1.Streams: streaming publish and consume."""

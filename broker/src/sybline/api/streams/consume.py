@@ -49,11 +49,11 @@ RENEW_S: Final = 4.0
 DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
 FRAME_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
-_ANSWERS_IN_HAND_MAX: Final = 64  # The maximum number of requests with uncommitted acks.
+_PENDING_ACKS_MAX: Final = 64  # The maximum number of requests with uncommitted acks.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
-_AGAIN_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
+_RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
-_Answers = tuple["asyncio.Task[AnyReply]", ...]  # The uncommitted acks and nacks of one request.
+_PendingAcks = tuple["asyncio.Task[AnyReply]", ...]  # The uncommitted acks and nacks of one request.
 
 
 class _Lease(NamedTuple):
@@ -74,7 +74,7 @@ class ConsumeStream:
         self._bodies = bodies
         self._ready = long_calls.ready
         self._early = long_calls.early
-        self._late = long_calls.answers
+        self._piggybacked_acks = long_calls.acks
         self._directory = long_calls.consumers
         self._call = call
         self._clock = parts.clock
@@ -83,16 +83,16 @@ class ConsumeStream:
         self._credit = 0
         self._prefetch = 0  # Credit plus unacked messages when the client last granted credit.
         self._credit_bytes: int | None = None  # None means no limit.
-        self._unanswered = 0  # Messages that the client holds.
+        self._unacked = 0  # Messages that the client holds.
         self._leases: deque[_Lease] = deque()  # In proposal order.
         self._is_measuring = False  # Messages are being sent, and are not yet deducted from the byte credit.
-        self._answers: deque[_Answers] = deque()
-        self._answered = self._too_late = 0
-        self._is_read = False  # The client has half-closed the stream.
+        self._pending_acks: deque[_PendingAcks] = deque()
+        self._committed_requests = self._too_late = 0
+        self._is_half_closed = False  # The client has half-closed the stream.
         self._is_keepalive_due = False  # The client is waiting for the response to a keepalive.
         self._ending = asyncio.Event()  # Once set, no more messages are leased.
         self._wake = asyncio.Event()
-        self._room = asyncio.Event()  # Set when there is room for more acks.
+        self._has_room = asyncio.Event()  # Set when there is room for more acks.
 
     async def serve(self, ending: asyncio.Event) -> None:
         """Deliver messages until the client closes the stream. Once `ending` is set, only accept acks and nacks.
@@ -117,18 +117,18 @@ class ConsumeStream:
             reading = asyncio.create_task(self._read(first))
             reading.add_done_callback(lambda _: self._end_reading())
             watching = asyncio.create_task(self._watch())
-            keeping = asyncio.create_task(self._keep())
+            renewing = asyncio.create_task(self._renew_leases())
             # It ends only by failing, and then nothing renews the leases.
-            keeping.add_done_callback(lambda _: ending.set())
-            tasks += (reading, keeping, watching)
+            renewing.add_done_callback(lambda _: ending.set())
+            tasks += (reading, renewing, watching)
             for task in tasks:
                 task.add_done_callback(note_outcome)
             await self._deliver()
             reading.result()
-            if self._unanswered and not ending.is_set():
+            if self._unacked and not ending.is_set():
                 await self._check_connection()
-            if keeping.done():
-                keeping.result()
+            if renewing.done():
+                renewing.result()
         except (asyncio.CancelledError, grpc.aio.InternalError):
             # The connection broke, unless this member is shutting down and cancelled the stream itself.
             is_broken = not ending.is_set()
@@ -178,17 +178,17 @@ class ConsumeStream:
         await self._ending.wait()
         # Otherwise this stream could be woken in place of one that still delivers.
         self._ready.forget(self._queue, self._wake)
-        self._ready.look()  # It may have just been woken.
+        self._ready.wake_consumers()  # It may have just been woken.
         self._wake.set()
 
-    async def _keep(self) -> None:
+    async def _renew_leases(self) -> None:
         """Renew the leases periodically. Stop delivering once the caller's session or the leader is gone."""
         while True:
             await asyncio.sleep(RENEW_S)
             # A partitioned member would never learn of a new message.
             if not (self._may_fetch() and await self._log.wait_for_leader(deadline_s=limits.LEADER_WAIT_S)):
                 self._ending.set()
-            if self._unanswered:
+            if self._unacked:
                 with suppress(SyblineError):  # The next renewal may succeed; otherwise the leases expire.
                     await self._log.propose(Renew(self._consumer, self._queue, LEASE_MS), deadline_s=RENEW_S)
 
@@ -201,10 +201,10 @@ class ConsumeStream:
             await self._propose(CloseSession(self._consumer, is_broken))
 
     async def _propose(self, command: AnyCommand) -> AnyReply:
-        log = self._late if isinstance(command, Settle) else self._log
+        log = self._piggybacked_acks if isinstance(command, Settle) else self._log
         return await log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
-    async def _propose_patiently(self, command: AnyCommand) -> AnyReply:
+    async def _propose_with_retry(self, command: AnyCommand) -> AnyReply:
         """Replicate a command, retrying for up to one lease period while there is no leader or it is overloaded.
 
         Otherwise every pause of the cluster would end all streams and cause redeliveries.
@@ -216,23 +216,23 @@ class ConsumeStream:
             except (NoLeader, Overloaded):
                 if self._clock.monotonic_s() >= ends_s:
                     raise
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
     # --- requests ---
     async def _read(self, request: pb.ConsumeRequest) -> None:
         while True:
-            self._take(request)
+            self._handle_request(request)
             self._wake.set()
-            while len(self._answers) >= _ANSWERS_IN_HAND_MAX:
-                self._room.clear()
-                await self._room.wait()
+            while len(self._pending_acks) >= _PENDING_ACKS_MAX:
+                self._has_room.clear()
+                await self._has_room.wait()
             raw = await self._call.context.read()
             if raw is grpc.aio.EOF:  # type: ignore[comparison-overlap]  # it has no type
                 return
             request = self._parse(raw)
 
     def _end_reading(self) -> None:
-        self._is_read = True
+        self._is_half_closed = True
         self._wake.set()
 
     def _parse(self, raw: bytes) -> pb.ConsumeRequest:
@@ -243,18 +243,18 @@ class ConsumeStream:
         except DecodeError as error:
             raise invalid("request", "request is malformed") from error
 
-    def _take(self, request: pb.ConsumeRequest) -> None:
+    def _handle_request(self, request: pb.ConsumeRequest) -> None:
         done, returned, rejected = map(_ranges, (request.done, request.returned, request.rejected))
         messages = sum(each.count for each in (*done, *returned, *rejected))
         if messages > CREDIT_MAX:
             raise invalid("ranges", "answers to {} messages exceed the limit of {}", messages, CREDIT_MAX)
-        self._unanswered = max(0, self._unanswered - messages)
+        self._unacked = max(0, self._unacked - messages)
         self._credit += request.credit
         if request.credit:
-            self._prefetch = self._credit + self._unanswered
-        if self._credit + self._unanswered > CREDIT_MAX:
+            self._prefetch = self._credit + self._unacked
+        if self._credit + self._unacked > CREDIT_MAX:
             text = "credit for {} messages without an answer exceeds the limit of {}"
-            raise invalid("credit", text, self._credit + self._unanswered, CREDIT_MAX)
+            raise invalid("credit", text, self._credit + self._unacked, CREDIT_MAX)
         if self._credit_bytes is not None:
             self._credit_bytes += request.credit_bytes
         elif request.credit_bytes:
@@ -267,17 +267,17 @@ class ConsumeStream:
             commands.append(Return(self._consumer, self._queue, returned, batch=True, delays_ms=delays_ms))
         if rejected:
             commands.append(Discard(self._consumer, self._queue, rejected))
-        replies = tuple(asyncio.create_task(self._propose_patiently(command)) for command in commands)
+        replies = tuple(asyncio.create_task(self._propose_with_retry(command)) for command in commands)
         for reply in replies:
             reply.add_done_callback(note_outcome)
             reply.add_done_callback(lambda _: self._wake.set())
-        self._answers.append(replies)
+        self._pending_acks.append(replies)
         self._is_keepalive_due |= request.keepalive
 
     # --- responses ---
     async def _deliver(self) -> None:
-        is_told = False
-        while not (self._is_read and not self._answers):
+        is_ending_sent = False
+        while not (self._is_half_closed and not self._pending_acks):
             self._wake.clear()
             is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
             response = self._confirm()
@@ -287,8 +287,8 @@ class ConsumeStream:
             if deliveries:
                 await self._send(response, deliveries)
                 continue
-            if self._ending.is_set() and not self._leases and not is_told:
-                response.ending = is_told = True
+            if self._ending.is_set() and not self._leases and not is_ending_sent:
+                response.ending = is_ending_sent = True
             if is_keepalive or response.ByteSize():
                 await self._call.context.write(response.SerializeToString())
                 continue
@@ -297,10 +297,10 @@ class ConsumeStream:
     def _confirm(self) -> pb.ConsumeResponse:
         """Return a response that confirms the acks and nacks committed since the last one."""
         response = pb.ConsumeResponse()
-        while self._answers and all(reply.done() for reply in self._answers[0]):
-            replies = self._answers.popleft()
-            self._room.set()
-            self._answered += 1
+        while self._pending_acks and all(reply.done() for reply in self._pending_acks[0]):
+            replies = self._pending_acks.popleft()
+            self._has_room.set()
+            self._committed_requests += 1
             for reply in replies:
                 result = reply.result()
                 if isinstance(result, Refused):
@@ -308,13 +308,13 @@ class ConsumeStream:
                 if isinstance(result, Settled):
                     self._too_late += sum(failure.count for failure in result.failed)
             if replies:
-                response.answered = self._answered
+                response.answered = self._committed_requests
                 response.answered_too_late = self._too_late
         return response
 
     def _free_credit(self) -> int:
         """Return the credit that is not reserved by leases in flight."""
-        if self._ending.is_set() or self._is_read:
+        if self._ending.is_set() or self._is_half_closed:
             return 0
         if self._credit_bytes is not None and (self._credit_bytes <= 0 or self._leases or self._is_measuring):
             return 0  # The remaining byte credit is known only after the last lease has been sent.
@@ -339,11 +339,11 @@ class ConsumeStream:
         else:
             # More may be ready by the time this is applied. Keep some credit for piggybacked leases, though.
             amount = min(free, max(ready, free // 2), limits.FETCH_AMOUNT_MAX)
-            reply = asyncio.create_task(self._propose_patiently(self._checkout(amount)))
+            reply = asyncio.create_task(self._propose_with_retry(self._checkout(amount)))
             self._expect(_Lease(reply, amount, is_early=False))
 
     def _lease_early(self, messages: int, add: Add) -> int:
-        """Lease messages that are just being published; see `EarlyLeases`."""
+        """Lease messages that are just being published; see `PiggybackedLeases`."""
         amount = min(messages, self._free_credit(), limits.FETCH_AMOUNT_MAX)
         if amount <= 0 or not self._may_fetch():
             return 0
@@ -380,7 +380,7 @@ class ConsumeStream:
         assert isinstance(reply, CheckedOut)
         messages = sum(each.count for each in reply.deliveries)
         self._credit -= messages
-        self._unanswered += messages
+        self._unacked += messages
         return reply.deliveries
 
     async def _send(self, response: pb.ConsumeResponse, deliveries: Sequence[Delivery]) -> None:
@@ -395,7 +395,7 @@ class ConsumeStream:
             await self._call.context.write(_BODIES.encode(response, columns.bodies))
             response = pb.ConsumeResponse()
         self._credit += gone  # The client never sees them, so it cannot ack them.
-        self._unanswered = max(0, self._unanswered - gone)
+        self._unacked = max(0, self._unacked - gone)
 
 
 _closing: set["asyncio.Task[None]"] = set()  # The event loop holds only weak references to tasks.

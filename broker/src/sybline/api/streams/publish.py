@@ -15,12 +15,12 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from sybline import limits
+from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import Call
 from sybline.api.context import ApiParts
 from sybline.api.error_texts import CallError
-from sybline.api.legacy.publish import refuse_messages
 from sybline.api.refusals import refusal
-from sybline.api.streams.publish_frame import FrameContent, RefusedMessages, read_frame
+from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.validation import invalid
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import EnqueueFrame
@@ -37,7 +37,7 @@ _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 class _Frame:
     """A frame that was read and is not confirmed yet."""
 
-    __slots__ = ("answer", "bytes", "first", "last", "refused", "rows")
+    __slots__ = ("bytes", "first", "last", "refused", "reply", "rows")
 
     def __init__(self, first: int, content: FrameContent, bytes_: int) -> None:
         self.first = first
@@ -45,9 +45,9 @@ class _Frame:
         self.rows = content.rows
         self.last = first + sum(row.count for row in content.rows) - 1
         self.refused = content.refused
-        self.answer: asyncio.Future[AnyReply]
+        self.reply: asyncio.Future[AnyReply]
 
-    def refusals(self, reply: AnyReply) -> list[RefusedMessages]:
+    def refusals(self, reply: AnyReply) -> list[RejectedMessages]:
         """Return all rejected messages, in order."""
         if not isinstance(reply, PartlyEnqueued):
             return self.refused
@@ -63,7 +63,7 @@ class _Frame:
             here = min(stored[number], row.count)
             stored[number] -= here
             if here < row.count:
-                found.append(RefusedMessages(first + here, row.count - here, reasons[number]))
+                found.append(RejectedMessages(first + here, row.count - here, reasons[number]))
         return sorted([*self.refused, *found], key=lambda each: each.first)
 
 
@@ -77,8 +77,8 @@ class PublishStream:
         self._frames: deque[_Frame] = deque()
         self._last = 0  # The sequence number of the last message that was read.
         self._confirmed = 0  # The sequence number of the last message that was confirmed.
-        self._news = asyncio.Event()  # Set when a frame was read, or reading has ended.
-        self._room = asyncio.Event()
+        self._frame_arrived = asyncio.Event()  # Set when a frame was read, or reading has ended.
+        self._has_room = asyncio.Event()
         self._is_read = False  # No more frames will be read.
 
     async def serve(self, ending: asyncio.Event) -> None:
@@ -100,7 +100,7 @@ class PublishStream:
             self._end_reading()
             watching.cancel()
             for frame in self._frames:
-                frame.answer.cancel()
+                frame.reply.cancel()
 
     def _end_reading(self) -> None:
         """Stop accepting frames.
@@ -109,19 +109,19 @@ class PublishStream:
         call.
         """
         self._is_read = True
-        self._news.set()
-        self._room.set()
+        self._frame_arrived.set()
+        self._has_room.set()
 
     async def _read(self) -> None:
         while not self._is_read:
             raw = await self._call.context.read()
             if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
                 return
-            self._take(raw)
+            self._propose_frame(raw)
             del raw  # It holds up to 4 MiB, and the next frame may come much later.
             while self._is_full() and not self._is_read:
-                self._room.clear()
-                await self._room.wait()
+                self._has_room.clear()
+                await self._has_room.wait()
 
     def _is_full(self) -> bool:
         frames = self._frames
@@ -129,10 +129,10 @@ class PublishStream:
             return True
         return sum(frame.bytes for frame in frames) >= limits.FRAMES_IN_HAND_BYTES_MAX
 
-    def _take(self, raw: bytes) -> None:
-        closed = refuse_messages(self._log)
-        if closed is not None:
-            raise closed
+    def _propose_frame(self, raw: bytes) -> None:
+        blocker = find_publish_blocker(self._log)
+        if blocker is not None:
+            raise blocker
         try:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
@@ -158,10 +158,10 @@ class PublishStream:
             sizes=content.own_sizes,
         )
         self._last = frame.last
-        frame.answer = self._log.begin(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
-        frame.answer.add_done_callback(note_outcome)
+        frame.reply = self._log.begin(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        frame.reply.add_done_callback(note_outcome)
         self._frames.append(frame)
-        self._news.set()
+        self._frame_arrived.set()
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
@@ -177,9 +177,9 @@ class PublishStream:
     async def _confirm(self) -> None:
         frames = self._frames
         while frames or not self._is_read:
-            refused: list[RefusedMessages] = []
+            refused: list[RejectedMessages] = []
             confirmed = 0
-            while frames and frames[0].answer.done():
+            while frames and frames[0].reply.done():
                 try:
                     reply = self._reply_to(frames[0])
                 except (CallError, SyblineError):
@@ -191,18 +191,18 @@ class PublishStream:
                 confirmed = frame.last
             if confirmed:
                 self._confirmed = confirmed
-                self._room.set()
+                self._has_room.set()
                 await self._call.context.write(_encode(confirmed, refused))
             elif frames:
                 with suppress(SyblineError):  # `_reply_to` raises it.
-                    await frames[0].answer
+                    await frames[0].reply
             else:
-                self._news.clear()
-                await self._news.wait()
+                self._frame_arrived.clear()
+                await self._frame_arrived.wait()
 
     def _reply_to(self, frame: _Frame) -> AnyReply:
         """Return the reply to a frame, or raise the error that ends the stream."""
-        reply = frame.answer.result()
+        reply = frame.reply.result()
         if not isinstance(reply, Refused):
             return reply
         if reply.reason is Reason.FRAME_MISSING and self._confirmed:
@@ -220,11 +220,11 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode(confirmed: int, refused: Sequence[RefusedMessages]) -> bytes:
+def _encode(confirmed: int, refused: Sequence[RejectedMessages]) -> bytes:
     return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, refused)).SerializeToString()
 
 
-def _show(refused: RefusedMessages) -> pb.PublishRefusal:
+def _show(refused: RejectedMessages) -> pb.PublishRefusal:
     why = refused.why
     return pb.PublishRefusal(
         sequence=refused.first,

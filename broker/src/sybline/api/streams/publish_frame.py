@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from sybline import limits
-from sybline.api.error_texts import CallError, forget_origin
+from sybline.api.error_texts import CallError, strip_traceback
 from sybline.api.validation import check_body_size, invalid
 from sybline.state_machine.commands import EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers
@@ -27,7 +27,7 @@ _size_bytes = attrgetter("size_bytes")
 ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
-class RefusedMessages(NamedTuple):
+class RejectedMessages(NamedTuple):
     """A range of rejected messages."""
 
     first: int  # The sequence number of the first message.
@@ -40,7 +40,7 @@ class FrameContent(Struct, frozen=True):
 
     keys: tuple[str, ...]
     rows: list[EnqueueRun]  # As received.
-    refused: list[RefusedMessages]  # The invalid messages, in order. They are not proposed.
+    refused: list[RejectedMessages]  # The invalid messages, in order. They are not proposed.
     runs: list[EnqueueRun]  # The valid messages, as they are stored.
     own_sizes: bytes  # See `EnqueueFrame.sizes`.
     bodies: memoryview
@@ -66,7 +66,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     rows = _read_rows(request, len(bodies))
     has_headers = request.headers or request.header_numbers
     headers = _read_headers(request, len(rows)) if has_headers else None
-    refused = _refuse_messages(first, rows, headers, body_bytes_max)
+    refused = _find_invalid_messages(first, rows, headers, body_bytes_max)
     kept: Sequence[int] = range(len(rows))
     runs = rows
     if refused:
@@ -124,7 +124,7 @@ def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
         try:
             _check_headers(headers, len(encoded))
         except CallError as error:
-            errors[place] = forget_origin(error)
+            errors[place] = strip_traceback(error)
     return _Headers(sets, errors, numbers)
 
 
@@ -149,9 +149,9 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
 
 
 # --- rejected messages ---
-def _refuse_messages(
+def _find_invalid_messages(
     first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, body_bytes_max: int
-) -> list[RefusedMessages]:
+) -> list[RejectedMessages]:
     """Return the messages whose headers are malformed, and those that are empty or too large."""
     sizes = [row.size_bytes for row in rows]
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
@@ -159,14 +159,14 @@ def _refuse_messages(
         return []
     refused = []
     for at, row in enumerate(rows):
-        error = _refuse_row(row.size_bytes, at, headers, body_bytes_max)
+        error = _find_row_error(row.size_bytes, at, headers, body_bytes_max)
         if error is not None:
-            refused.append(RefusedMessages(first, row.count, error))
+            refused.append(RejectedMessages(first, row.count, error))
         first += row.count
     return refused
 
 
-def _refuse_row(size: int, at: int, headers: _Headers | None, body_bytes_max: int) -> CallError | None:
+def _find_row_error(size: int, at: int, headers: _Headers | None, body_bytes_max: int) -> CallError | None:
     if headers is not None and size:
         number = headers.numbers[at]
         if number in headers.errors:
@@ -175,11 +175,11 @@ def _refuse_row(size: int, at: int, headers: _Headers | None, body_bytes_max: in
     try:
         check_body_size(size, body_bytes_max)
     except CallError as error:
-        return forget_origin(error)
+        return strip_traceback(error)
     return None
 
 
-def _kept_rows(first: int, rows: Sequence[EnqueueRun], refused: Sequence[RefusedMessages]) -> list[int]:
+def _kept_rows(first: int, rows: Sequence[EnqueueRun], refused: Sequence[RejectedMessages]) -> list[int]:
     """Return the indexes of the rows that are not rejected."""
     gone = {each.first for each in refused}
     firsts = accumulate((row.count for row in rows), initial=first)

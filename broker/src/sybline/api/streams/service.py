@@ -20,13 +20,13 @@ from sybline.api.waiters import LongCalls
 from sybline.state_machine.accounts.outside import is_outside
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
-_AGE_VARIES: Final = 0.1  # Jitter, so that streams that started together do not end together.
+_AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not end together.
 _Serve = Callable[[Call, asyncio.Event], Awaitable[None]]
 
 
 def longest_stream_s(age_s: float) -> float:
     """Return the longest lifetime of a stream: its maximum age plus the time to ack its last messages."""
-    return (1 + _AGE_VARIES) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
+    return (1 + _AGE_JITTER) * min(age_s, limits.STREAM_AGE_S_MAX) + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 
 class StreamsService(grpc.GenericRpcHandler):
@@ -59,7 +59,7 @@ class StreamsService(grpc.GenericRpcHandler):
                 text = "this member stops: open the stream on another one"
                 raise refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
             with self._long_calls.opened(call.caller.user) as ending:
-                age_s = self._age_s * random.uniform(1 - _AGE_VARIES, 1 + _AGE_VARIES)
+                age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
                 if is_outside(call.caller.consumer):  # The state machine does not know when its token expires.
                     left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
                     age_s = min(age_s, left_ms / 1000)

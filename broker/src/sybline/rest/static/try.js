@@ -1,4 +1,4 @@
-// Calls any method of the API. All it knows of them is what openapi.json says. The token lives as long as the page.
+// Calls any method of the API. The methods come from openapi.json, and the token is kept only in memory.
 const at = (id) => document.getElementById(id);
 const send = (path, body, token) =>
   fetch(path, {
@@ -16,16 +16,16 @@ function schemaOf(operation) {
 }
 
 function pathOf(method) {
-  return method.replace(".", "/"); // beside this page
+  return method.replace(".", "/"); // relative to this page
 }
 
 function showMethod() {
   const schema = schemaOf(operations.get(at("method").value));
-  const needed = schema.required ?? [];
-  const example = Object.fromEntries(needed.map((name) => [name, schema.properties[name].examples?.[0] ?? ""]));
-  const others = Object.keys(schema.properties).filter((name) => !needed.includes(name));
+  const required = schema.required ?? [];
+  const example = Object.fromEntries(required.map((name) => [name, schema.properties[name].examples?.[0] ?? ""]));
+  const others = Object.keys(schema.properties).filter((name) => !required.includes(name));
   at("request").value = JSON.stringify(example, null, 2);
-  at("more").textContent = others.length ? `It may also have: ${others.join(", ")}.` : "";
+  at("more").textContent = others.length ? `Optional fields: ${others.join(", ")}.` : "";
   showCommand();
 }
 
@@ -35,14 +35,14 @@ function showCommand() {
   at("curl").textContent = `curl -H "Authorization: Bearer $TOKEN" ${url} --json '${body}'`;
 }
 
-async function answered(work) {
+async function showResponse(work) {
   at("status").textContent = "…";
-  at("answer").textContent = "";
+  at("response").textContent = "";
   try {
-    const answer = await work();
-    const text = await answer.text();
-    at("status").textContent = answer.status;
-    at("answer").textContent = text && JSON.stringify(JSON.parse(text), null, 2);
+    const response = await work();
+    const text = await response.text();
+    at("status").textContent = response.status;
+    at("response").textContent = text && JSON.stringify(JSON.parse(text), null, 2);
   } catch (error) {
     at("status").textContent = error.message;
   }
@@ -52,23 +52,23 @@ at("login").addEventListener("submit", async (event) => {
   event.preventDefault();
   const given = Object.fromEntries(new FormData(event.target));
   try {
-    const answer = await (await send("login", JSON.stringify(given))).json();
-    token = answer.token ?? "";
-    at("session").textContent = token ? `${given.username} is logged in.` : answer.message;
+    const response = await (await send("login", JSON.stringify(given))).json();
+    token = response.token ?? "";
+    at("session").textContent = token ? `${given.username} is logged in.` : response.message;
   } catch (error) {
     at("session").textContent = error.message;
   }
 });
 at("call").addEventListener("submit", (event) => {
   event.preventDefault();
-  answered(() => send(pathOf(at("method").value), at("request").value, token));
+  showResponse(() => send(pathOf(at("method").value), at("request").value, token));
 });
 at("method").addEventListener("change", showMethod);
 at("request").addEventListener("input", showCommand);
 
 const operations = new Map();
 for (const { post } of Object.values(description.paths)) {
-  if (!/^\w+\.\w+$/.test(post?.operationId)) continue; // another route to a method that is here, too
+  if (!/^\w+\.\w+$/.test(post?.operationId)) continue; // an alternative route to a listed method
   operations.set(post.operationId, post);
   const [service, name] = post.operationId.split(".");
   let group = at("method").querySelector(`[label="${service}"]`);

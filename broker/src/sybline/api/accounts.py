@@ -83,8 +83,8 @@ class AccountMethods:
             return CreateUser(call.caller, username, await self._credentials.hash(call, password))
         if not self._credentials.has_created(call.caller, username):
             raise user_exists()  # Comparing passwords would let an administrator guess that of a ROOT user.
-        if not await self._credentials.judge(call, username, password, credential):
-            self._credentials.failed(call, username, credential, password)
+        if not await self._credentials.verify(call, username, password, credential):
+            self._credentials.record_failure(call, username, credential, password)
             raise user_exists()
         return CreateUser(call.caller, username, credential.password, same_as_epoch=credential.epoch)
 
@@ -147,18 +147,18 @@ class AccountMethods:
     ) -> ChangePassword:
         """Build the command. If only the new password matches, this may be a retry; apply decides (G-4)."""
         username, passwords = request.username, self._credentials
-        if await passwords.find_right(call, username, request.oldPassword, credential) is not None:
+        if await passwords.match_password(call, username, request.oldPassword, credential) is not None:
             passwords.succeeded(call, username)
             hashed = await passwords.hash(call, request.newPassword)
             return ChangePassword(call.caller, hashed, credential.epoch)
-        if await passwords.judge(call, username, request.newPassword, credential):
+        if await passwords.verify(call, username, request.newPassword, credential):
             return ChangePassword(call.caller, credential.password, credential.epoch, already_current=True)
         raise self._failed_change(call, request, credential)
 
     def _failed_change(self, call: Call, request: mq_pb2.ChangeCredentials, credential: Credential) -> CallError:
         """Return the error, and count both passwords as guesses, because both were compared."""
         old, new = request.oldPassword, request.newPassword
-        return self._credentials.failed(call, request.username, credential, old, new)
+        return self._credentials.record_failure(call, request.username, credential, old, new)
 
     async def set_password(self, call: Call, request: admin_pb2.SetPasswordRequest) -> bytes:
         """Set another user's password, and revoke all sessions of that user."""

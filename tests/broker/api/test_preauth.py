@@ -9,7 +9,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from sybline import limits
 from sybline.api.error_texts import CallError
-from sybline.api.preauth import AwaitedRequests, Strangers
+from sybline.api.preauth import PendingRequests, UnauthenticatedCalls
 from tests.support.api_server import Api, serving_api
 from tests.support.client import Client
 from tests.support.raw_grpc import unfinished_calls
@@ -62,7 +62,7 @@ async def test_calls_that_never_take_their_answer_keep_nobody_out(api: Api, clie
 
 async def test_a_request_that_is_given_up_as_another_comes_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
-    strangers = Strangers(AwaitedRequests(limits.MESSAGE_BYTES_MAX))
+    strangers = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
     late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
     for _ in range(2):  # turns of the loop: its time is up, and it has not noticed
         await asyncio.sleep(0)
@@ -76,8 +76,8 @@ async def test_the_oldest_awaited_request_makes_room_whatever_its_method(monkeyp
     """Each may hold the memory of the largest request: their number counts, not that of each kind."""
     monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 2)
     monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MIN", 0.0)
-    awaited = AwaitedRequests(limits.MESSAGE_BYTES_MAX)
-    methods = [Strangers(awaited) for _ in range(3)]
+    awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
+    methods = [UnauthenticatedCalls(awaited) for _ in range(3)]
     calls = [asyncio.create_task(method.read_request(_Context(), deadline_s=60.0)) for method in methods]
     async with asyncio.timeout(60):
         with pytest.raises(CallError, match="the request did not arrive"):
@@ -93,7 +93,7 @@ async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkey
     monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
     for shortest_or_longest in ("STRANGERS_REQUEST_S_MIN", "STRANGERS_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, HANG_S)
-    awaited = AwaitedRequests(limits.MESSAGE_BYTES_MAX)
+    awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
     contexts = [_Context() for _ in range(100)]
     calls = [asyncio.create_task(awaited.read_next(context, deadline_s=60.0)) for context in contexts]
     for _ in range(5):  # turns of the loop
@@ -106,8 +106,8 @@ async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkey
 async def test_requests_of_a_stream_are_awaited_like_all_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
     monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MIN", 0.0)
-    awaited = AwaitedRequests(limits.MESSAGE_BYTES_MAX)
-    requests = Strangers(awaited).read_requests(_Context())
+    awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
+    requests = UnauthenticatedCalls(awaited).read_requests(_Context())
     stream = asyncio.ensure_future(anext(requests))
     await asyncio.sleep(0)
     other = asyncio.create_task(awaited.read_next(_Context(), deadline_s=60.0))
@@ -132,7 +132,9 @@ async def test_a_request_that_needs_no_session_is_not_waited_for_for_long(monkey
     monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MAX", 0.0)
     async with asyncio.timeout(60):
         with pytest.raises(CallError, match="the request did not arrive"):
-            await Strangers(AwaitedRequests(limits.MESSAGE_BYTES_MAX)).read_request(_Context(), deadline_s=60.0)
+            await UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX)).read_request(
+                _Context(), deadline_s=60.0
+            )
 
 
 class _Context:
