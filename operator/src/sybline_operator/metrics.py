@@ -1,4 +1,4 @@
-"""The operator's metrics, which docs/operations/monitoring.md describes for users.
+"""The operator's metrics, which docs/reference/metrics.md lists for users.
 
 Each `Metrics` has its own registry, so that two operators in one process, as in tests, do not mix.
 """
@@ -36,7 +36,11 @@ class Metrics:
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         # These metrics keep the names of release 0.1.0, because dashboards and alerts use them.
-        self.reconciles = self._counter("looks", "Finished reconciles", "outcome")
+        self.reconciles = self._counter(
+            "looks",
+            "Finished reconciles, by outcome: ended, unanswered (by the API server or members) or crashed",
+            "outcome",
+        )
         # Initialise the series, or increase() would miss the first crash.
         for outcome in ("ended", "unanswered", "crashed"):
             self.reconciles.labels(outcome)
@@ -46,11 +50,16 @@ class Metrics:
             buckets=_RECONCILE_BUCKETS_S,
             registry=self.registry,
         )
-        self.steps = self._counter("steps", "Steps taken", "step")
+        self.steps = self._counter("steps", "Executed steps", "step")
         self.refusals = self._counter("refusals", "Reported warnings, counted when they begin", "reason")
-        self.requests = self._counter("api_requests", "Requests to the API server", "verb", "code")
+        self.requests = self._counter(
+            "api_requests",
+            "Requests to the API server, except watches; the code none means no response",
+            "verb",
+            "code",
+        )
         self.acts = self._gauge("acts", "1 if this replica is active, 0 if it stands by")
-        self._gauge("build_info", "Always 1", "version").labels(version("sybline")).set(1)
+        self._gauge("build_info", "Always 1; the label has the version", "version").labels(version("sybline")).set(1)
         self.clusters = _Clusters()
         self.registry.register(self.clusters)
 
@@ -87,7 +96,7 @@ class _Clusters(Collector):
     def collect(self) -> Iterator[Metric]:
         age = GaugeMetricFamily(
             "sybline_operator_look_age_seconds",
-            "Seconds since a cluster's last successful reconcile",
+            "Seconds since a cluster's last successful reconcile; up to about 60 when idle",
             labels=("namespace", "cluster"),
         )
         for key, age_s in self.ages_s().items():
@@ -99,7 +108,7 @@ class _Clusters(Collector):
         )
         ends = GaugeMetricFamily(
             "sybline_operator_certificate_not_after_seconds",
-            "Expiry of the certificate that the members of a cluster use, as Unix time",
+            "Expiry of the certificate or CA that the members of a cluster use, as Unix time",
             labels=("namespace", "cluster", "kind"),
         )
         for key, status in list(self._status.items()):  # reconciles write from their threads
