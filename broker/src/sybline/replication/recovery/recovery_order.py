@@ -82,7 +82,7 @@ def carry_out_file(path: Path, files: Files, directory: Path, *, options: Journa
 
 
 def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions) -> Configuration | None:
-    """Make a member the only one of a new cluster, or None if the order is for another disk or another state.
+    """Make a member the only one of a new cluster. Return None if the order is for another disk or state.
 
     Raises:
         CorruptData, DirectoryInUse, OSError: as `carry_out_file`.

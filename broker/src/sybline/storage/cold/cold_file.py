@@ -40,7 +40,7 @@ class ColdName:
 
     first: int
     last: int
-    number: int = 0  # 0 if the segment itself, not rewritten
+    number: int = 0  # 0 for a segment that was not rewritten
 
     def __str__(self) -> str:
         if not self.number:

@@ -313,7 +313,7 @@ class SegmentedLog(ABC):
     # ------------------------------------------------------------------ making it durable
 
     def begin_sync(self) -> SyncBatch | None:
-        """Begin to write what was added, or None if nothing was added, or another write is not finished."""
+        """Return the next batch to write, or None if nothing is pending or another write is in progress."""
         if self._batch is not None or not self._pending:
             return None
         records, self._pending = self._pending, []
