@@ -140,13 +140,25 @@ def test_a_term_rises_also_if_the_clock_is_behind_it() -> None:
     assert {rules.term_after_restart(5_000, wall_ms=wall_ms) for wall_ms in (0, 1_007, 5_000)} == {5_001, 5_008}
 
 
-def test_a_write_stores_as_committed_only_entries_of_earlier_writes() -> None:
-    def opened(disk: SimulatedDisk) -> Journal:
-        return Journal.open(ROOT, cluster_id=CLUSTER, member=1, files=disk, options=SMALL)
+def opened(disk: SimulatedDisk) -> Journal:
+    return Journal.open(ROOT, cluster_id=CLUSTER, member=1, files=disk, options=SMALL)
 
+
+def test_a_restart_forgets_the_commit_index_until_the_cluster_has_formed() -> None:
+    disk = SimulatedDisk(random.Random(0))
+    with closing(opened(disk)) as journal:
+        journal.set_vote(1, None)
+        journal.append([Entry(1, 1, COMMAND, b"")])
+        journal.sync()
+        journal.note_committed(1)
+    assert opened(disk).committed == 0
+
+
+def test_a_write_stores_as_committed_only_entries_of_earlier_writes() -> None:
     disk = SimulatedDisk(random.Random(0))
     with closing(opened(disk)) as journal:
         journal.set_vote(2, None)
+        journal.set_cluster_uid(1)
         journal.append([Entry(index, 1, COMMAND, b"old") for index in (1, 2, 3)])
         journal.sync()
         journal.truncate_from(2)

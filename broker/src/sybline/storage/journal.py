@@ -89,7 +89,8 @@ class Journal(SegmentedLog):
             path=directory.generation(self._generation),
             index=recovered.index,
             terms=recovered.terms,
-            committed=recovered.committed,
+            # Until the cluster has formed, an emptied member may rejoin, so even committed entries can be replaced.
+            committed=recovered.committed if vote.vote.cluster_uid else 0,
             tail=tail,
         )
 
