@@ -19,7 +19,9 @@ from sybline.cli.connection_arguments import load_access
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
 from sybline.client.access import Access
+from sybline.client.broker import Broker
 from sybline.errors import NoLeader, OutcomeUnknown
+from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
@@ -215,7 +217,7 @@ async def test_tls_to_a_port_in_plain_text_is_one_line(api: Api, tmp_path: Path)
 
 async def test_a_member_that_is_about_to_serve_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
-    monkeypatch.setattr(member_client, "_RESTART_S", HANG_S)
+    monkeypatch.setattr(f"{publish.__module__}.RESTART_S", HANG_S)
     port = free_port()
     arguments = ["--server", f"127.0.0.1:{port}", "--create", "orders", "text"]
     with socket.create_server(("127.0.0.1", port)) as listener:
@@ -229,6 +231,35 @@ async def test_a_member_that_is_about_to_serve_is_waited_for(monkeypatch: pytest
 async def test_creating_a_queue_that_is_there_changes_nothing(run: Run) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     assert await run("publish", "--create", "orders", "second") == 0
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [([], (100_000, 3)), (["queues.messages=500"], (500, 3)), (["queues.deliveries=5"], (100_000, 5))],
+)
+async def test_a_new_queue_has_the_defaults_of_the_cluster_and_dead_letters(
+    api: Api, run: Run, typed: Typed, settings: list[str], expected: tuple[int, int]
+) -> None:
+    for setting in settings:
+        assert (await typed(f"settings set {setting}"))[0] == 0
+    assert await run("publish", "--create", "orders", "first") == 0
+    async with Broker(Access((api.address,), ADMIN, ADMIN_PASSWORD)) as broker:
+        info = await broker.queue_info("orders")
+    assert (info.max_messages, info.max_attempts) == expected
+    assert api.log.machine.queue("orders-dlq") is not None
+
+
+async def test_publishing_needs_only_the_permission_for_single_messages(api: Api, typed: Typed, tmp_path: Path) -> None:
+    password = tmp_path / "password"
+    password.write_text("of the shop")
+    for line in (
+        "queues create orders",
+        "roles put single --allow SubmitMessage:orders",
+        f"users add shop --role single --new-password-file {password}",
+    ):
+        assert (await typed(line))[0] == 0
+    line = f"publish orders text --server {api.address} --user shop --password-file {password}"
+    assert await asyncio.to_thread(main, line.split()) == 0
 
 
 async def test_a_queue_that_is_there_with_other_settings_is_there(
@@ -328,13 +359,13 @@ async def test_a_publish_waits_for_the_voters_of_a_new_cluster(api: Api, run: Ru
 async def test_what_may_be_stored_is_not_sent_again_when_its_key_may_be_forgotten(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "IDEMPOTENCY_WINDOW_MS", 0)
+    monkeypatch.setattr("sybline.client.broker._KEYED_PUBLISH_S_MAX", 0)
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
         before = len(api.log.proposed)
         api.log.error = OutcomeUnknown("the leader changed")
         command = build_parser().parse_args(["publish", "--timeout", "3600", "orders", "amid"])
-        with pytest.raises(CommandFailed, match="whether this was done is unknown"):
+        with pytest.raises(CommandFailed, match="the outcome is unknown"):
             await asyncio.wait_for(publish(command, access), HANG_S)
     assert len(api.log.proposed) == before + 1
 
@@ -343,7 +374,7 @@ async def test_what_is_not_stored_is_sent_again_however_late(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run("publish", "--create", "orders", "before")
-    monkeypatch.setattr(limits, "IDEMPOTENCY_WINDOW_MS", 0)
+    monkeypatch.setattr("sybline.client.broker._KEYED_PUBLISH_S_MAX", 0)
     before = len(api.log.proposed)
 
     def lose() -> None:

@@ -125,6 +125,7 @@ def build_parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
     for command in _COMMANDS:
         command.add_to(commands)
+    parser.set_defaults(root_parser=parser)  # for `sybline completion`
     return parser
 
 

@@ -21,7 +21,7 @@ PAUSE_S: Final = 0.3  # between two attempts
 # The last repeat ends before its key may be forgotten: a call, a login, and the call again.
 _LAST_TRY_S: Final = 3 * CALL_S
 # A member that was just started does not listen yet, so a refused connection is tried again for this time.
-_RESTART_S: Final = 5.0
+RESTART_S: Final = 5.0
 _LOG_IN_PAUSE_S: Final = 0.2
 _ONLY_FIRST_ADMIN: Final = (
     "logins are not possible now; without a session a member knows only its first administrator, "
@@ -44,7 +44,7 @@ class SessionEnded(CommandFailed):
 class CallFailed(CommandFailed):
     """A call failed. `reason` is the member's; "": the connection failed, and no member answered."""
 
-    def __init__(self, server: str, error: grpc.aio.AioRpcError) -> None:
+    def __init__(self, access: Access, address: str, error: grpc.aio.AioRpcError) -> None:
         self.code = error.code()
         self.failure = classify(error)
         self.reason = self.failure.reason
@@ -55,7 +55,8 @@ class CallFailed(CommandFailed):
             text += "; `sybline users may` says why"
         if self.code is grpc.StatusCode.DEADLINE_EXCEEDED:
             text += "; --timeout allows more time"
-        where = "" if self.reason else f"{server}: "
+        # gRPC does not report that only one side uses TLS, so the message says what this side used.
+        where = "" if self.reason else f"{address}, {'with' if access.tls else 'without'} TLS: "
         names = dict.fromkeys(name for name in (self.code.name, self.reason) if name)
         super().__init__(f"{where}{text} ({', '.join(names)})")
 
@@ -95,11 +96,6 @@ class MemberClient:
         """Return whether `log_in` opened the session. The session of a given token belongs to its user."""
         return self._connection.has_own_session
 
-    @property
-    def _called(self) -> str:
-        """Name the member in use for errors. gRPC does not say that only one side has TLS."""
-        return f"{self._connection.address}, {'with' if self.access.tls else 'without'} TLS"
-
     def extend(self, seconds: float) -> None:
         """Allow calls for this time from now, so that a command whose own time is over can clean up."""
         self._ends_s = max(self._ends_s, asyncio.get_running_loop().time() + seconds)
@@ -123,7 +119,7 @@ class MemberClient:
                 raise CommandFailed(_ONLY_FIRST_ADMIN) from error
             if reason == NO_SESSION and self.access.token:
                 raise SessionEnded(self.access.if_session_ended) from error
-            raise CallFailed(self._called, error) from None
+            raise CallFailed(self.access, self._connection.address, error) from None
 
     async def call_once(self, method: str, request: Any) -> Any:
         """Repeat a call until its outcome is known, under an idempotency key, so that it is carried out once.
@@ -160,7 +156,7 @@ class MemberClient:
                 if not error.is_transient or min(self.left_s, ends_s - clock()) <= PAUSE_S:
                     if math.isinf(ends_s):
                         raise
-                    raise CommandFailed(f"{error}; whether this was done is unknown") from error
+                    raise CommandFailed(f"{error}; the outcome is unknown") from error
             await asyncio.sleep(PAUSE_S)
 
     async def log_in(self, *, needs_leader: bool) -> None:
@@ -180,7 +176,7 @@ class MemberClient:
                 await self._connection.log_in(ends_s=self._ends_s)
                 return await self.renew_session()
             except grpc.aio.AioRpcError as raised:
-                error = CallFailed(self._called, raised)
+                error = CallFailed(self.access, self._connection.address, raised)
             except CallFailed as raised:
                 error = raised
             if not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL"):
@@ -189,7 +185,7 @@ class MemberClient:
                 self._connection.use_next()
             else:
                 heard_s = clock()
-            is_hopeless = not error.is_transient or clock() >= heard_s + _RESTART_S
+            is_hopeless = not error.is_transient or clock() >= heard_s + RESTART_S
             if is_hopeless or self.left_s <= 2 * _LOG_IN_PAUSE_S:
                 raise error
             await asyncio.sleep(_LOG_IN_PAUSE_S)

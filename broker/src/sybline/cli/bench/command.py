@@ -6,12 +6,12 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.cli.argument_values import seconds, whole_number
+from sybline.cli.bench.figures import TIME_BYTES
 from sybline.cli.client_command import run_client
 from sybline.cli.connection_arguments import add_connection_arguments
 from sybline.cli.parsers import add_command, add_group
 from sybline.client.access import Access
 
-TIME_BYTES: Final = 8  # of a message that says when it was published
 _CONNECTIONS_MAX: Final = 1_000
 _IN_FLIGHT_MAX: Final = 100_000
 _MESSAGES_MAX: Final = 10**9

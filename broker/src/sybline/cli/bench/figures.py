@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+TIME_BYTES: Final = 8  # size of the timestamp at the start of a `bench latency` message
 _STEP: Final = math.log(1.01)  # buckets are 1 % wide, so a long run takes no more memory than a short one
 _SHORTEST_S: Final = 1e-6
 _PERCENTILES: Final = (50, 90, 99, 99.9)

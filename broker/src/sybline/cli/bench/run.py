@@ -16,8 +16,7 @@ from itertools import cycle
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.bench.command import TIME_BYTES
-from sybline.cli.bench.figures import Figures
+from sybline.cli.bench.figures import TIME_BYTES, Figures
 from sybline.cli.member_client import CommandFailed
 from sybline.cli.stopping import finish
 from sybline.client.access import Access

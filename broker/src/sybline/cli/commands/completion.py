@@ -28,9 +28,7 @@ def run(arguments: argparse.Namespace) -> int:
     """Print the script and return the exit status."""
     import shtab
 
-    from sybline.cli.main import build_parser
-
-    parser = build_parser()
+    parser = arguments.root_parser
     for action in _list_actions(parser):
         if action.metavar in ("FILE", "DIR"):
             kind = shtab.FILE if action.metavar == "FILE" else shtab.DIRECTORY

@@ -1,56 +1,124 @@
-"""The work of `sybline publish`."""
+"""The implementation of `sybline publish`, on the Python client.
+
+Each message is published with an idempotency key rather than on a stream, because a stream needs the permission
+SubmitBatchedMessages, and this command has always needed only SubmitMessage.
+"""
 
 import argparse
+import asyncio
+import logging
+import secrets
 import sys
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from typing import Final
 
-from sybline.cli.lines import read_lines
-from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, connected
-from sybline.client.access import Access
-from sybline.v1 import mq_pb2
+import grpc
 
-_QUEUE_SIZE: Final = 100_000  # messages, of a queue made with --create
-_RETRY_LIMIT: Final = 3
-_NO_ROUTING_KEY: Final = "KEY_NOT_FOUND"
+from sybline.cli.lines import read_lines
+from sybline.cli.member_client import PAUSE_S, RESTART_S, CallFailed, CommandFailed, SessionKeeper
+from sybline.cli.stopping import finish
+from sybline.client.access import Access
+from sybline.client.broker import Broker
+from sybline.client.connection import NO_SESSION
+from sybline.client.errors import BrokerError, UnavailableError
+from sybline.v1 import admin_pb2
+
+_MAX_ATTEMPTS: Final = 3  # for --create, if the cluster has no default
+_MAX_ATTEMPTS_SETTING: Final = "queues.deliveries"
 
 
 async def publish(arguments: argparse.Namespace, access: Access) -> int:
-    """Publish the texts from the arguments, or the lines of the input, and return the exit status.
+    """Publish the texts from the arguments, or the lines of standard input, and return the exit status.
 
     Raises:
-        CommandFailed: a message could not be published, or not in time; the text says how many were.
+        CommandFailed: a message was rejected, or not confirmed in time. The text says how many were published.
     """
-    async with connected(access, timeout_s=arguments.timeout) as client:
+    logging.getLogger("sybline.client").addHandler(logging.NullHandler())  # the command prints its own errors
+    broker = _CommandBroker(access, arguments.timeout)
+    try:
+        await broker.log_in()
         if arguments.create:
-            await _create_queue(client, arguments.routing_key)
-        published = 0
-        async for body in _bodies(arguments.texts):
-            message = mq_pb2.MessageInfo(routingKey=arguments.routing_key, data=body)
-            try:
-                await client.call_once("SubmitMessage", message)
-            except CommandFailed as error:
-                is_key_missing = isinstance(error, CallFailed) and error.reason == _NO_ROUTING_KEY
-                may_help = is_key_missing and not arguments.create
-                advice = "; --create makes a queue of that name" if may_help else ""
-                raise CommandFailed(f"{error}{advice}; published before: {published}") from error
-            published += 1
-        print(f"published: {published}")
+            await broker.ensure_queue(arguments.routing_key)
+        print(f"published: {await _publish_all(broker, arguments)}")
+    except BrokerError as error:
+        raise CommandFailed(broker.explain(error)) from error
+    finally:
+        await finish(broker.close())
     return 0
 
 
-async def _create_queue(client: MemberClient, name: str) -> None:
-    """Make a queue and its routing key; a queue of that name stays as it is, whatever its settings."""
-    queue = mq_pb2.QueueInfo(routingKey=name, name=name, size=_QUEUE_SIZE, retryLimit=_RETRY_LIMIT, hasDLQueue=True)
-    try:
-        await client.call_until_known("CreateQueue", queue)
-    except CallFailed as error:
-        if error.reason != "QUEUE_EXISTS":
-            raise
+async def _publish_all(broker: "_CommandBroker", arguments: argparse.Namespace) -> int:
+    """Publish the messages one after the other, stop at the first failure, and return their number."""
+    published = 0
+    async for body in _read_bodies(arguments.texts):
+        try:
+            await broker.publish_once(arguments.routing_key, body)
+        except BrokerError as error:
+            needs_queue = error.reason == "KEY_NOT_FOUND" and not arguments.create
+            advice = "; --create makes a queue of that name" if needs_queue else ""
+            raise CommandFailed(f"{broker.explain(error)}{advice}; published before: {published}") from error
+        published += 1
+    return published
 
 
-async def _bodies(texts: Sequence[bytes]) -> AsyncIterator[bytes]:
-    """Yield the texts if there are any, otherwise the lines of standard input that are not empty."""
+class _CommandBroker(Broker):
+    """A broker whose calls share the command's deadline."""
+
+    def __init__(self, access: Access, timeout_s: float) -> None:
+        super().__init__(access, timeout=timeout_s)
+        self._deadline_s = asyncio.get_running_loop().time() + timeout_s
+
+    @property
+    def _left_s(self) -> float:
+        return max(0.001, self._deadline_s - asyncio.get_running_loop().time())  # 0 would mean one unlimited attempt
+
+    async def log_in(self) -> None:
+        """Log in, or renew a saved login. Wait for a leader until the deadline, but only briefly for a connection."""
+        while True:
+            timeout_s = min(RESTART_S, self._left_s)
+            try:
+                if self._access.token:
+                    return await SessionKeeper(self._access, partial(self._call, timeout=timeout_s)).renew()
+                return await self.ping(timeout=timeout_s)
+            except UnavailableError as error:
+                if error.reason == "UNAVAILABLE" or self._left_s <= PAUSE_S:
+                    raise
+
+    async def ensure_queue(self, name: str) -> None:
+        """Create a queue with the cluster's defaults and dead letters. An existing queue stays as it is."""
+        listed = await self._call("ListSettings", admin_pb2.ListSettingsRequest(), self._left_s)
+        default = next((each.value for each in listed.settings if each.name == _MAX_ATTEMPTS_SETTING), "")
+        max_attempts = int(default or _MAX_ATTEMPTS)
+        try:
+            await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self._left_s)
+        except BrokerError as error:
+            if error.reason != "QUEUE_EXISTS":
+                raise
+
+    async def publish_once(self, key: str, body: bytes) -> None:
+        """Publish a message so that it is stored at most once."""
+        while True:
+            try:
+                return await self.publish(key, body, timeout=self._left_s, idempotency_key=secrets.token_hex())
+            except UnavailableError as error:
+                # The client gives up before the cluster forgets the key (P-8). Go on only if nothing was stored.
+                if error.outcome_unknown or self._left_s <= PAUSE_S:
+                    raise
+
+    def explain(self, error: BrokerError) -> str:
+        """Return an error in the form that all commands use."""
+        access = self._access
+        if error.reason == NO_SESSION and access.token:
+            return access.if_session_ended
+        if not isinstance(error.__cause__, grpc.aio.AioRpcError):
+            return f"{error} ({error.reason})"
+        text = str(CallFailed(access, ", ".join(access.addresses), error.__cause__))
+        return f"{text}; the outcome is unknown" if error.outcome_unknown else text
+
+
+async def _read_bodies(texts: Sequence[bytes]) -> AsyncIterator[bytes]:
+    """Yield the texts if there are any, otherwise the non-empty lines of standard input."""
     for text in texts:
         yield text
     if not texts:
