@@ -212,7 +212,7 @@ async def test_a_member_that_gets_nowhere_is_named_with_what_it_said_last(tmp_pa
     try:
         said = tmp_path / "member-1.log"
         await wait_for(lambda: "member_started" in said.read_text(), what="a member up")
-        with pytest.raises(TimeoutError, match=r"member 1 is not ready.*, see .*log; it said: {.*event"):
+        with pytest.raises(TimeoutError, match=r"member 1 is not ready.*, see .*log; last output: {.*event"):
             await fleet.wait_ready(1, deadline_s=0.2)
     finally:
         await fleet.stop()
@@ -321,4 +321,4 @@ async def test_the_show_loses_nothing_and_the_next_run_finds_its_message_over_tl
 def require_show(said: str, *, found: str) -> None:
     assert f"waiting from the last run: {found}\n" in said
     assert "(kill -9)" in said
-    assert "delivered all 6, settled; nothing is lost" in said
+    assert "delivered all 6, acked; nothing is lost" in said

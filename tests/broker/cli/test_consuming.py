@@ -100,7 +100,7 @@ async def test_a_command_that_is_stopped_gives_back_what_its_reader_has_not_read
         process.send_signal(number)
         _, told = await asyncio.wait_for(process.communicate(), HANG_S)
     assert process.returncode == 128 + number
-    assert told.decode() == f"sybline: stopped by {number.name}; what was not read is given back\n"
+    assert told.decode() == f"sybline: stopped by {number.name}; unread messages are requeued\n"
     assert await left(api) == MESSAGES[1:]
 
 
@@ -144,7 +144,7 @@ async def test_a_reader_too_slow_for_the_time_of_the_command_is_told_and_loses_n
             lambda: any(queue.leased for queue in api.log.machine.queue_stats()), what="a message waits for the reader"
         )
         end_time()
-        with pytest.raises(CommandFailed, match="time is over, and the reader of standard output has not taken every"):
+        with pytest.raises(CommandFailed, match="timed out waiting for the reader of standard output"):
             await waiting
     assert await left(api) == MESSAGES
 

@@ -80,14 +80,14 @@ async def test_over_tls_neither_name_nor_ca_of_the_certificate_matters(
     async with serving(Health(), context) as port:
         assert await asyncio.to_thread(healthcheck, port, "tls.enabled=true") == 0
         assert await asyncio.to_thread(healthcheck, port) == 1, "in plain text nobody answers"
-    assert f"no answer from {HOST} port {port}" in capsys.readouterr().err
+    assert f"no response from {HOST} port {port}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("listens_on", "asked"), [("0.0.0.0", HOST), ("::", "::1"), (HOST, HOST), ("127.0.0.2",) * 2])
 def test_it_asks_where_the_member_listens(listens_on: str, asked: str, capsys: pytest.CaptureFixture[str]) -> None:
     port = free_port()
     assert healthcheck(port, f"listen.host={listens_on}") == 1
-    assert f"no answer from {asked} port {port}" in capsys.readouterr().err
+    assert f"no response from {asked} port {port}" in capsys.readouterr().err
 
 
 def test_a_member_that_accepts_and_says_nothing_is_given_up_in_time(capsys: pytest.CaptureFixture[str]) -> None:

@@ -105,7 +105,7 @@ def test_the_directory_of_a_running_member_is_left_alone(
     directory = store(tmp_path / "data")
     journal = Journal.open(directory, cluster_id="shop", member=2, options=OPTIONS)
     assert main(["log", command, str(directory)]) == 1
-    assert "stop the member, or look at a copy" in capsys.readouterr().err
+    assert "stop the member, or use a copy" in capsys.readouterr().err
     journal.close()
 
 

@@ -55,7 +55,7 @@ async def test_after_a_login_commands_need_no_arguments_until_it_ends(api: Api, 
         assert await typed("queues list") == (0, "no queues")
     api.clock.now_s += 31 * 60
     status, said = await typed("queues list")
-    assert (status, said.endswith("has ended: type `sybline login`")) == (1, True)
+    assert (status, said.endswith("has expired or was ended: run `sybline login`")) == (1, True)
 
     assert (await typed("login --password-file {here}/ann"))[0] == 0, "address and user are those of before"
     assert await typed("logout") == (0, "ann is logged out")
@@ -73,7 +73,7 @@ async def test_logins_have_names_and_arguments_and_variables_outweigh_them(
     assert (await typed("whoami --profile boss"))[1].split()[:2] == ["user", ADMIN]
     assert await typed("whoami --profile bos") == (
         2,
-        "sybline: there is no login bos: type `sybline login --profile bos`; there are: boss, default",
+        "sybline: there is no login bos: run `sybline login --profile bos`; profiles: boss, default",
     )
 
     def load(*arguments: str) -> Access:

@@ -87,13 +87,13 @@ async def test_list_is_a_table(api: Api, run: Run, capsys: pytest.CaptureFixture
     api.log.configuration = with_learner(api.log.configuration, JOINER, "", NEW)
     assert await run("list") == 0
     headline, *table = capsys.readouterr().out.splitlines()
-    assert headline == "configuration 5, term 5, member 1 leads, confirmed by a quorum, state version 2"
+    assert headline == "configuration 5, term 5, leader 1, confirmed by a quorum, state version 2"
     assert [line.split() for line in table] == [
-        ["ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARD", "STATE"],
-        ["1", "m1", "host-1:1111", "voter", "0", "-", "leads"],
+        ["ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE"],
+        ["1", "m1", "host-1:1111", "voter", "0", "-", "Leader"],
         ["2", "m2", "host-2:1111", "voter", "12,345", "0.1", "s", "ago", "catching", "up"],
         ["3", "m3", "host-3:1111", "voter", "0", "-", "not", "connected"],
-        [str(JOINER), "-", NEW, "learner", "0", "0.1", "s", "ago", "healthy"],
+        [str(JOINER), "-", NEW, "learner", "0", "0.1", "s", "ago", "Follower"],
     ]
 
 
@@ -114,7 +114,7 @@ async def test_the_own_view_works_without_a_leader(
     assert await run("list", "--own-view") == 0
     headline = capsys.readouterr().out.splitlines()[0]
     assert headline == (
-        "configuration 4 (not committed yet), term 5, no leader is known, as member 1 knows it, state version 2"
+        "configuration 4 (not committed yet), term 5, no leader is known, local view of member 1, state version 2"
     )
 
 
@@ -162,7 +162,7 @@ async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys:
     assert shown["serves"] == "yes"
     assert shown["publishes"] == "taken"
     assert shown["disk"] == "5.0 GiB free"
-    assert shown["certificates"] == "for clients ends in 3 d, replace it"
+    assert shown["certificates"] == "for clients expires in 3 d, renew it"
     assert shown["log"].endswith("3.0 MiB, of these 1.0 MiB waiting messages")
 
 
@@ -320,7 +320,7 @@ async def test_what_a_removal_by_force_may_do_is_explained_first(api: Api) -> No
 async def test_leadership_goes_to_who_is_named(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert await run("transfer-leadership", "3") == 0
     assert await run("transfer-leadership") == 0
-    assert capsys.readouterr().out.splitlines() == ["member 3 leads", "member 1 leads"]
+    assert capsys.readouterr().out.splitlines() == ["member 3 is the leader", "member 1 is the leader"]
 
 
 def test_every_command_that_the_help_lists_is_carried_out() -> None:

@@ -44,7 +44,7 @@ def test_the_dry_run_shows_each_survivor_what_is_lost_and_how_to_go_on(
     assert "voters in the latest configuration: 5, the quorum is 3, here: 2" in shown
     assert "The longest log is that of member 1: it ends at entry 1,200 of term 3." in shown
     assert "acknowledged after entry 1,200 is lost" in shown
-    assert "entries 1 to 1,200 count as done" in shown
+    assert "entries 1 to 1,200 count as committed" in shown
     [command] = COMMAND_LINE.findall(shown)
     assert command.startswith(f"recover {one} {two} --make-sole-voter {one} ")
 

@@ -74,7 +74,7 @@ async def test_a_terminal_shows_news_until_the_user_ends_it(
         async with asyncio.timeout(ENDS_S):
             await read_until(outer, b"1 queues, 1 messages")
             api.log.error = NoLeader("nobody leads")
-            await read_until(outer, b"no news for")
+            await read_until(outer, b"no update for")
             api.log.error = None
             where = ("--server", api.address, "--user", ADMIN)
             assert await asyncio.to_thread(main, ["sessions", "end", ADMIN, "--yes", *where]) == 0

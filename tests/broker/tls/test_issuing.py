@@ -151,7 +151,7 @@ def test_the_command_says_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys:
     assert main([*arguments, "--hosts=127.0.0.1,broker.test"]) == 0
     assert f"wrote {directory}/member-1/key.pem\n" in capsys.readouterr().out
     assert main([*arguments, "--hosts=127.0.0.1,broker.test"]) == 0
-    assert capsys.readouterr().out == "kept 6 files that still fit\n"
+    assert capsys.readouterr().out == "kept 6 files that are still valid\n"
     load(directory / "member-1")
 
 

@@ -37,10 +37,17 @@ def add_action(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> Any:
-    """Add one command, whose work is `COMMANDS[action]` of `module`, and return its parser. `name`: if not `action`.
+    """Add an administrative command and return its parser.
 
-    Every `list` can be watched, and other commands with `may_watch`. A command that `has_steps` extends its
-    time by --timeout before each of them.
+    Args:
+        actions: The group to add it to.
+        module: The module whose `COMMANDS[action]` implements it. It is imported only when the command runs.
+        action: The key in `COMMANDS`.
+        text: The summary for --help.
+        name: The command's name. Default: `action`.
+        may_watch: Add --watch, which every `list` command has anyway.
+        outputs: The choices of --output; the first is the default.
+        has_steps: The command restarts its timeout before each step.
     """
     name = name or action
     parser = add_command(actions, name, text)
@@ -51,12 +58,12 @@ def add_action(
 
 
 def ask_first(parser: Any, question: str) -> None:
-    """Let the command ask this before it does anything. `{…}` in it stands for an argument.
+    """Make the command ask for confirmation. `{name}` in the question is replaced by that argument.
 
-    If the command's module has `PREVIEWS[action]`, that describes what would be destroyed, and precedes the question.
-    A preview that returns None has found nothing to ask about.
+    If the command's module has `PREVIEWS[action]`, its description of what would be destroyed precedes the question. If
+    the preview returns None, there is nothing to confirm.
     """
-    parser.add_argument("--yes", action="store_true", help="do not ask")
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     parser.set_defaults(confirm=question)
 
 
@@ -68,7 +75,7 @@ def _run(arguments: argparse.Namespace) -> int:
 def _work(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.stopping import run_until_stopped
 
-    # Questions at the terminal are asked between runs of the event loop, because they would block it.
+    # Prompts are shown between runs of the event loop, because they would block it.
     if arguments.prepare is not None:
         arguments.prepare(arguments)
     module = import_module(arguments.module)

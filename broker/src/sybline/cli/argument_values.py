@@ -21,7 +21,7 @@ _SECRET_IN_WORD: Final = re.compile(
 
 
 def hide_secrets(message: str, words: Sequence[str]) -> str:
-    """Return an error about a command line without the passwords that were typed in it, where no option takes one."""
+    """Mask the passwords in a usage error. No option takes one, but users type them by mistake."""
     secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]
     secrets += [found[1] or found[2] for word in words if (found := _SECRET_IN_WORD.search(word))]
     for secret in filter(None, secrets):
@@ -34,7 +34,7 @@ def check_text(text: str) -> str:
     """Return a text from the command line or the environment if it is UTF-8. Python accepts any bytes there.
 
     Raises:
-        argparse.ArgumentTypeError: it is not UTF-8.
+        argparse.ArgumentTypeError: the text is not UTF-8.
     """
     try:
         text.encode()
@@ -44,12 +44,12 @@ def check_text(text: str) -> str:
 
 
 def parse_text(text: str) -> str:
-    """Parse a name or another text without white space around it, as settings are parsed."""
+    """Parse a text and trim surrounding white space, as the settings do."""
     return trim(check_text(text))
 
 
 def whole_number(first: int, last: int | None = None) -> Callable[[str], int]:
-    """Return the parser of a whole number in a range. Without `last` it is any that fits into a call."""
+    """Return a parser for integers from `first` to `last`, which defaults to the largest uint64."""
     allowed = f"a whole number from {first}" + ("" if last is None else f" to {last}")
 
     def parse(text: str) -> int:
@@ -64,10 +64,10 @@ def whole_number(first: int, last: int | None = None) -> Callable[[str], int]:
 
 
 def seconds(text: str) -> float:
-    """Parse a time of more than nothing and at most a day.
+    """Parse a positive duration of at most one day.
 
     Raises:
-        argparse.ArgumentTypeError: it is none.
+        argparse.ArgumentTypeError: the text is not a number in that range.
     """
     try:
         parsed = float(text)

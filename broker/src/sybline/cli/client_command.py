@@ -14,20 +14,24 @@ from sybline.util.text import escape_controls
 
 WRONG_ARGUMENTS_STATUS: Final = 2
 INTERRUPTED_STATUS: Final = 130
-NO_READER_STATUS: Final = 141  # as of a program that SIGPIPE ended
+NO_READER_STATUS: Final = 141  # as if SIGPIPE had killed the process
 
 
 def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = False, has_steps: bool = False) -> None:
-    """Add --timeout and the arguments of the connection.
+    """Add --timeout and the connection arguments.
 
-    `is_login`: for `sybline login`. `has_steps`: the timeout is for each step of the command.
+    Args:
+        parser: The command's parser.
+        timeout_s: The default of --timeout.
+        is_login: The command is `sybline login`, which takes several servers and no token.
+        has_steps: The timeout applies to each step instead of the whole command.
     """
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=timeout_s,
         metavar="S",
-        help=f"seconds for {'each step' if has_steps else 'the whole command'} (default: %(default)g)",
+        help=f"timeout in seconds for {'each step' if has_steps else 'the whole command'} (default: %(default)g)",
     )
     add_connection_arguments(parser, has_several_servers=is_login, is_login=is_login)
 
@@ -39,9 +43,9 @@ def run_client(
     if_stopped: str,
     load: Callable[[argparse.Namespace], Access] = load_access,
 ) -> int:
-    """Do the work of a command and return the exit status. An error is one line on standard error.
+    """Run a client command and return its exit status. An error is printed as one line on standard error.
 
-    `if_stopped` is printed if a signal stops the command. It says which effects are uncertain then.
+    `if_stopped` is printed if a signal stops the command. It says which effects are uncertain.
     """
     # Otherwise gRPC writes lines of its own for each failed handshake. It reads this variable when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
@@ -51,15 +55,15 @@ def run_client(
     try:
         return work(load(arguments))
     except (NoCredentials, BadProfile) as error:
-        return _complain(error, WRONG_ARGUMENTS_STATUS)
+        return _print_error(error, WRONG_ARGUMENTS_STATUS)
     except CommandFailed as error:
-        return _complain(error, 1)
+        return _print_error(error, 1)
     except Stopped as error:
-        return _complain(f"stopped by {error}; {if_stopped}", error.status)
-    except KeyboardInterrupt:  # at a question, before anything was sent
-        return _complain("interrupted; nothing was done", INTERRUPTED_STATUS)
+        return _print_error(f"stopped by {error}; {if_stopped}", error.status)
+    except KeyboardInterrupt:  # at a prompt, before anything was sent
+        return _print_error("interrupted; nothing was done", INTERRUPTED_STATUS)
 
 
-def _complain(text: object, status: int) -> int:
+def _print_error(text: object, status: int) -> int:
     print(f"sybline: {escape_controls(str(text), is_multiline=True)}", file=sys.stderr)
     return status

@@ -28,32 +28,32 @@ _DEFAULT_USER: Final = "sybline"
 
 
 class NoCredentials(Exception):
-    """There is no password or token, or a file cannot be used. The text names the arguments to give."""
+    """An argument is missing or invalid, such as the password or a file. The text says what to pass."""
 
 
 def add_connection_arguments(
     parser: argparse.ArgumentParser, *, has_several_servers: bool = False, is_login: bool = False
 ) -> None:
-    """Add the arguments. `has_several_servers`: --server may be repeated. `is_login`: there is no session yet."""
+    """Add the connection arguments. `has_several_servers` makes --server repeatable; `is_login` omits --token-file."""
     group = parser.add_argument_group(
         "connection",
-        description="Without --server, a command in a member's container, or with a member's environment,\n"
-        "calls that member, and takes from its settings all values that are not given here.\n"
-        "Elsewhere it takes them from the last `sybline login`.",
+        description="Without --server, a command that runs in a member's container or environment connects to that\n"
+        "member and takes its defaults from the member's settings. Elsewhere it uses the login that\n"
+        "`sybline login` saved.",
     )
     group.add_argument(
         "--server",
         type=_parse_server,
         action="append" if has_several_servers else "store",
         metavar="HOST[:PORT]",
-        help=f"any member{'; may be repeated' if has_several_servers else ''} (default: {_DEFAULT_SERVER})",
+        help=f"address of any member{'; repeatable' if has_several_servers else ''} (default: {_DEFAULT_SERVER})",
     )
-    group.add_argument("--user", metavar="NAME", help=f"user name for the login (default: {_DEFAULT_USER})")
+    group.add_argument("--user", metavar="NAME", help=f"user name (default: {_DEFAULT_USER})")
     group.add_argument(
         "--password-file",
         type=trim_path,
         metavar="FILE",
-        help=f"file with the password (default: ${PASSWORD_VARIABLE}; a terminal is asked for it)",
+        help=f"file with the password (default: ${PASSWORD_VARIABLE}, or a prompt)",
     )
     if not is_login:
         group.add_argument(
@@ -67,14 +67,14 @@ def add_connection_arguments(
 
 
 def add_server_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the same without a login, and with as many members as are known."""
+    """Add the connection arguments without credentials. --server is repeatable."""
     group = parser.add_argument_group("connection")
     group.add_argument(
         "--server",
         type=_parse_server,
         action="append",
         metavar="HOST[:PORT]",
-        help=f"a member, or an address of all; may be repeated (default: {_DEFAULT_SERVER})",
+        help=f"address of a member or a load balancer; repeatable (default: {_DEFAULT_SERVER})",
     )
     _add_certificates(group)
     add_profile_argument(group)
@@ -86,27 +86,27 @@ def add_profile_argument(group: Any) -> None:
         "--profile",
         type=parse_profile_name,
         metavar="NAME",
-        help=f"a login that `sybline login` has kept (default: ${PROFILE_VARIABLE}, or {DEFAULT_PROFILE})",
+        help=f"saved login to use (default: ${PROFILE_VARIABLE}, or {DEFAULT_PROFILE})",
     )
 
 
 def _add_certificates(group: Any) -> None:
     for name, text in (
-        ("ca", "PEM file with the CAs of the members' certificates; turns TLS on"),
-        ("cert", "PEM file with a certificate to show, if members ask for one"),
-        ("key", "PEM file with its private key"),
+        ("ca", "PEM file with the CA certificates to trust; enables TLS"),
+        ("cert", "PEM file with a client certificate, for mutual TLS"),
+        ("key", "PEM file with the private key of --cert"),
     ):
         group.add_argument(f"--{name}", type=trim_path, metavar="FILE", help=text)
 
 
 def load_access(arguments: argparse.Namespace) -> Access:
-    """Return the access that the arguments and the environment give, or a member's settings, or a kept login.
+    """Return addresses and credentials from the arguments, the environment, the local member or a saved login.
 
     Raises:
-        NoCredentials: none of them has a password or a token, and no person is there to ask; or a file cannot be used.
-        BadProfile: the kept login cannot be read.
+        NoCredentials: there is no password or token and no terminal to prompt at, or a file is unusable.
+        BadProfile: the saved login cannot be read.
     """
-    own, problem, profile = _look_around(arguments)
+    own, problem, profile = _find_defaults(arguments)
     servers = _choose_servers(arguments, own, profile)
     tls = _load_tls(arguments, own.tls if own else None)
     user = arguments.user or (profile.user if profile else _DEFAULT_USER)
@@ -123,11 +123,11 @@ def load_access(arguments: argparse.Namespace) -> Access:
 
 
 def load_new_login(arguments: argparse.Namespace) -> Access:
-    """Return the access for `sybline login`. An argument that is not given is as in the login that it replaces.
+    """Return the access for `sybline login`. Omitted arguments default to those of the login that it replaces.
 
     Raises:
-        NoCredentials: there is no password, and no person to ask for it; or a file cannot be used.
-        BadProfile: the kept login cannot be read.
+        NoCredentials: there is no password and no terminal to prompt at, or a file is unusable.
+        BadProfile: the saved login cannot be read.
     """
     arguments.profile = name_profile(arguments)
     before = None if arguments.server else read_profile(arguments.profile, os.environ)
@@ -140,7 +140,7 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
 
 
 def load_kept_login(profile: Profile) -> Access:
-    """Return the access of a kept login.
+    """Return the access of a saved login.
 
     Raises:
         NoCredentials: a certificate cannot be used.
@@ -149,32 +149,32 @@ def load_kept_login(profile: Profile) -> Access:
 
 
 def load_servers(arguments: argparse.Namespace) -> Access:
-    """Return the members that the arguments of `add_server_arguments` name, or that of this machine or a kept login.
+    """Return the addresses and certificates from the arguments, the local member or a saved login.
 
     Raises:
         NoCredentials: a file cannot be used.
-        BadProfile: the kept login cannot be read.
+        BadProfile: the saved login cannot be read.
     """
-    own, _, profile = _look_around(arguments)
+    own, _, profile = _find_defaults(arguments)
     tls = _load_tls(arguments, own.tls if own else None)
     return Access(_choose_servers(arguments, own, profile), "", "", tls=tls, uses_proxy=True)
 
 
-def _look_around(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, Profile | None]:
-    """Return this machine's member, or why its settings cannot be used, or the kept login. All may be missing.
+def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, Profile | None]:
+    """Return the local member, the reason why its settings are invalid, and the saved login. Each may be missing.
 
-    Certificates of the kept login stand where the arguments name none.
-    An address that is given without the name of a kept login may be another cluster's, which must not see the token.
+    The saved login's certificates fill in for missing arguments. With --server and without a profile name, no saved
+    login is used, because the address may belong to another cluster, which must not see the token.
 
     Raises:
-        NoCredentials: the login that is named does not exist.
+        NoCredentials: the named profile does not exist.
     """
     own, problem, profile = None, "", None
     if name := arguments.profile or _named_by_environment():
         profile = read_profile(name, os.environ)
         if profile is None:
             known = ", ".join(list_profiles(os.environ)) or "none"
-            raise NoCredentials(f"there is no login {name}: type `sybline login --profile {name}`; there are: {known}")
+            raise NoCredentials(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
         own, problem = find_own_member(os.environ)
         profile = None if own or problem else read_profile(DEFAULT_PROFILE, os.environ)
@@ -184,7 +184,7 @@ def _look_around(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, 
 
 
 def name_profile(arguments: argparse.Namespace) -> str:
-    """Return the name of the kept login that the arguments and the environment choose.
+    """Return the name of the saved login that the arguments and the environment choose.
 
     Raises:
         NoCredentials: the variable holds no name.
@@ -208,7 +208,9 @@ def _choose_servers(arguments: argparse.Namespace, own: OwnMember | None, profil
 
 
 def _with_token(profile: Profile, servers: tuple[str, ...], tls: Certificates | None) -> Access:
-    ended = f"the login of {profile.user} at {', '.join(profile.servers)} has ended: type `{profile.command}`"
+    ended = (
+        f"the login of {profile.user} at {', '.join(profile.servers)} has expired or was ended: run `{profile.command}`"
+    )
     return Access(servers, profile.user, "", profile.token, tls, uses_proxy=True, is_kept=True, if_session_ended=ended)
 
 
@@ -233,10 +235,10 @@ def load_secret(path: Path) -> str:
 
 
 def _load(path: Path | None, variable: str) -> str:
-    """Return the text of a file or a variable; "": the variable is not set.
+    """Return the secret in a file or an environment variable, or an empty string if the variable is not set.
 
     Raises:
-        NoCredentials: it cannot be used.
+        NoCredentials: the file is unreadable or empty, or the secret is not UTF-8.
     """
     from sybline.tls.files import BadMaterial, read_file
 
@@ -252,14 +254,14 @@ def _load(path: Path | None, variable: str) -> str:
 
 
 def _take_certificates(arguments: argparse.Namespace, profile: Profile) -> None:
-    """Let the files of a kept login stand where the arguments name none."""
+    """Use the saved login's certificate files where the arguments name none."""
     arguments.ca = arguments.ca or profile.ca
     if arguments.cert is None and arguments.key is None:
         arguments.cert, arguments.key = profile.cert, profile.key
 
 
 def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Certificates | None:
-    """Return the certificates that the arguments or a kept login name, otherwise those of this machine's member."""
+    """Return the certificates that the arguments or a saved login name, otherwise those of this machine's member."""
     ca, cert, key = files.ca, files.cert, files.key
     if (cert is None) != (key is None) or (cert is not None and ca is None):
         raise NoCredentials("--cert and --key belong together, and to --ca")
@@ -277,7 +279,7 @@ def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Cert
 
 
 def _read_server_name(path: Path) -> str:
-    """Return a name in the certificate of this machine's member: it need not have one for the loopback address."""
+    """Return a name from the local member's certificate, which need not include the loopback address."""
     from cryptography.x509 import DNSName, IPAddress
 
     from sybline.tls.certificates import parse_certificates
@@ -308,7 +310,7 @@ def _ask(user: str, own: OwnMember | None, problem: str) -> str:
 
 
 def ask_password(prompt: str) -> str:
-    """Return the password that a person enters at the terminal; it is not shown.
+    """Prompt for a password at the terminal, without echo.
 
     Raises:
         NoCredentials: none was entered, or it cannot be used.

@@ -12,7 +12,7 @@ _READ_BYTES: Final = 1 << 16
 
 
 async def read_lines(descriptor: int) -> AsyncIterator[bytes]:
-    """Yield each line without its line feed, as soon as it is there.
+    """Yield each line without its line feed, as soon as it is complete.
 
     Raises:
         CommandFailed: the input cannot be read, or a line is longer than any message may be.
@@ -32,7 +32,7 @@ async def read_lines(descriptor: int) -> AsyncIterator[bytes]:
 
 
 async def _read(descriptor: int) -> bytes:
-    """Read the bytes that are there, or wait for some. The loop goes on meanwhile, so that signals are noticed."""
+    """Wait for input and read it. The event loop keeps running meanwhile, so that signals are handled."""
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
     try:
         loop.add_reader(descriptor, is_readable.set)

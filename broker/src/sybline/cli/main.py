@@ -1,8 +1,9 @@
-"""The entry point of the command line: parses the arguments, runs the command, and returns its exit status.
+"""The entry point of the command line: parses the arguments, runs the command and returns its exit status.
 
 Each command imports its packages when it runs, so that `--help` is fast.
 
-Exit status: 0 done, 1 failed, 2 wrong settings or arguments. Errors are lines on standard error, never a traceback.
+The exit status is 0 for success, 1 for failure, and 2 for invalid settings or arguments. Errors are printed as lines on
+standard error, never as a traceback.
 """
 
 import argparse
@@ -61,26 +62,27 @@ _COMMANDS = (
     completion,
     version,
 )
-_NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
-_TERMINAL = ("rich", "shtab")  # packages of that extra
+_WRITE_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
+_TERMINAL_EXTRA = ("rich", "shtab")  # the packages of sybline[terminal]
 _EXAMPLES = """\
 examples:
-  sybline dev                               three members on this machine, to try things out
-  sybline serve --config member-1.yaml      one member
-  sybline members list                      the members of a running cluster, and their state
-  sybline top                               queues and members, live
-  sybline publish --create orders hello     a message, stored on a majority; `sybline consume orders` takes it
-  sybline config check --config FILE        only validate
+  sybline dev                               run a local three-member cluster
+  sybline serve --config member-1.yaml      run one member
+  sybline members list                      list the members of a cluster and their state
+  sybline top                               monitor queues and members
+  sybline publish --create orders hello     create a queue and publish a message
+  sybline consume orders                    print and ack its messages
+  sybline config check --config FILE        validate a configuration file
 """
 
 
 class _Parser(argparse.ArgumentParser):
-    """A parser for UTF-8 text. Arguments without a type of their own must be that; errors show the command's usage."""
+    """A parser whose untyped arguments must be UTF-8 text, and whose errors show the usage of the subcommand."""
 
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.register("type", None, parse_text)
-        self.texts = ""  # name of the argument that also takes words behind options, which argparse takes for unknown
+        self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
         self._words: list[str] = []
 
     def add_subparsers(self, **more: Any) -> Any:
@@ -90,7 +92,7 @@ class _Parser(argparse.ArgumentParser):
         return commands
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse, and refuse unknown arguments here instead of returning them to the parser above."""
+        """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
         self._words = sys.argv[1:] if args is None else [*args]
         parsed, unknown = super().parse_known_args(args, namespace)
         if self.texts and not any(word.startswith("-") for word in unknown):
@@ -146,11 +148,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         package = (error.name or "").partition(".")[0]
         if package in ("", "sybline"):
             raise
-        extra = "terminal" if package in _TERMINAL else "broker"
+        extra = "terminal" if package in _TERMINAL_EXTRA else "broker"
         print(f"sybline: this command needs {package}: install sybline[{extra}], not only sybline", file=sys.stderr)
         return 1
     except OSError as error:
-        if error.errno not in _NO_ROOM or error.filename:
+        if error.errno not in _WRITE_ERRORS or error.filename:
             raise
         _drop_output()
         print(f"sybline: standard output: {error.strerror}", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""The client of a command: a connection to one member, the command's time, and which failed calls are repeated."""
+"""The client of the administrative commands: a session on one member, a deadline, and retries."""
 
 import asyncio
 import contextlib
@@ -16,9 +16,9 @@ from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Con
 from sybline.client.errors import classify, read_reason
 from sybline.v1 import accounts_pb2, mq_pb2
 
-CALL_S: Final = 30.0  # one call; the command's own time may end it earlier
+CALL_S: Final = 30.0  # timeout of one call, unless the command's deadline comes first
 PAUSE_S: Final = 0.3  # between two attempts
-# The last repeat ends before its key may be forgotten: a call, a login, and the call again.
+# The last retry must end before its idempotency key expires. It may take a call, a login and the call again.
 _LAST_TRY_S: Final = 3 * CALL_S
 # A member that was just started does not listen yet, so a refused connection is tried again for this time.
 RESTART_S: Final = 5.0
@@ -27,9 +27,9 @@ _ONLY_FIRST_ADMIN: Final = (
     "logins are not possible now; without a session a member knows only its first administrator, "
     "by the name and password in its settings"
 )
-_NOBODY_LEADS: Final = (
-    "this member hears no leader; if the others hear none either, a majority is away: "
-    "`sybline members list --own-view` shows which members"
+_NO_LEADER: Final = (
+    "this member knows no leader; if the others know none either, the quorum is lost: "
+    "`sybline members list --own-view` shows which members are down"
 )
 
 
@@ -38,20 +38,20 @@ class CommandFailed(Exception):
 
 
 class SessionEnded(CommandFailed):
-    """The session of a given token has ended."""
+    """The session of the given token has expired or was ended."""
 
 
 class CallFailed(CommandFailed):
-    """A call failed. `reason` is the member's; "": the connection failed, and no member answered."""
+    """A gRPC call failed. `reason` is the member's, and is empty if no member responded."""
 
     def __init__(self, access: Access, address: str, error: grpc.aio.AioRpcError) -> None:
         self.code = error.code()
         self.failure = classify(error)
         self.reason = self.failure.reason
         text = " ".join((error.details() or "no reason given").split())
-        if self.reason == "NO_LEADER":  # old clients need the member's words, which explain little
-            text = _NOBODY_LEADS
-        if self.reason == "FORBIDDEN":  # by a role, or by the access list of a queue: members do not tell which
+        if self.reason == "NO_LEADER":  # the member's text is frozen for old clients, and explains little
+            text = _NO_LEADER
+        if self.reason == "FORBIDDEN":  # by a role, or by the access list of a queue: members do not say which
             text += "; `sybline users may` says why"
         if self.code is grpc.StatusCode.DEADLINE_EXCEEDED:
             text += "; --timeout allows more time"
@@ -77,10 +77,10 @@ class CallFailed(CommandFailed):
 
 
 class MemberClient:
-    """A session on one member, for the time of a command. `connected` makes it."""
+    """A session on one member that lasts as long as a command. Use `connected` to create it."""
 
     def __init__(self, access: Access, *, ends_s: float) -> None:
-        """`ends_s`: when the command must be done, on the clock of the loop."""
+        """`ends_s` is the command's deadline, on the event loop's clock."""
         self.access = access
         self._connection = Connection(access, call_s=CALL_S, is_in_order=True)
         self._keeper = SessionKeeper(access, self.call)
@@ -88,7 +88,7 @@ class MemberClient:
 
     @property
     def left_s(self) -> float:
-        """Return the seconds left of the command's time."""
+        """Return the seconds until the command's deadline."""
         return self._ends_s - asyncio.get_running_loop().time()
 
     @property
@@ -97,16 +97,17 @@ class MemberClient:
         return self._connection.has_own_session
 
     def extend(self, seconds: float) -> None:
-        """Allow calls for this time from now, so that a command whose own time is over can clean up."""
+        """Move the deadline to at least `seconds` from now, so that a command that has timed out can clean up."""
         self._ends_s = max(self._ends_s, asyncio.get_running_loop().time() + seconds)
 
     async def call(self, method: str, request: Any, *, key: str = "") -> Any:
-        """Make a call, under an idempotency key if there is one.
+        """Make one call, with an idempotency key if one is given.
 
-        A fetch begins with the messages that the session leases already, because the last answer may have been lost.
+        GetMessages first returns the messages that the session has leased already, because the previous response may
+        have been lost.
 
         Raises:
-            CallFailed: in its time there was no answer, or one that says no.
+            CallFailed: the call was rejected, or no response arrived in time.
         """
         more = ((IDEMPOTENCY_KEY, key),) if key else ()
         if method == "GetMessages":
@@ -122,13 +123,13 @@ class MemberClient:
             raise CallFailed(self.access, self._connection.address, error) from None
 
     async def call_once(self, method: str, request: Any) -> Any:
-        """Repeat a call until its outcome is known, under an idempotency key, so that it is carried out once.
+        """Make a call that takes effect at most once, by retrying it under one idempotency key.
 
-        It is not repeated when the cluster may have forgotten the key (P-8).
+        The retries stop before the cluster may forget the key (P-8).
 
         Raises:
-            CallFailed: refused, or the command's time is over and nothing was done.
-            CommandFailed: whether it was carried out is unknown, and another attempt could do it again.
+            CallFailed: the call was rejected, or the deadline passed and nothing was done.
+            CommandFailed: the outcome is unknown, and another attempt could duplicate the effect.
         """
         repeated_for_s = limits.IDEMPOTENCY_WINDOW_MS / 1000 - _LAST_TRY_S
         return await self.call_until_known(method, request, key=secrets.token_hex(), repeated_for_s=repeated_for_s)
@@ -136,13 +137,13 @@ class MemberClient:
     async def call_until_known(
         self, method: str, request: Any, *, key: str = "", repeated_for_s: float = math.inf
     ) -> Any:
-        """Repeat a call until its outcome is known.
+        """Retry a call after transient errors until its outcome is known.
 
-        `repeated_for_s`: how long it is repeated if it may have been carried out; see `call_once`.
+        `repeated_for_s` limits the retries after an attempt that may have taken effect; see `call_once`.
 
         Raises:
-            CallFailed: refused, or the command's time is over.
-            CommandFailed: whether it was carried out is unknown, and `repeated_for_s` or the command's time is over.
+            CallFailed: the call was rejected, or the deadline passed.
+            CommandFailed: the outcome is still unknown after `repeated_for_s` or at the deadline.
         """
         clock = asyncio.get_running_loop().time
         ends_s = math.inf
@@ -160,14 +161,13 @@ class MemberClient:
             await asyncio.sleep(PAUSE_S)
 
     async def log_in(self, *, needs_leader: bool) -> None:
-        """Use the token, or open a session with the password, on the first member that answers.
+        """Use the token, or log in with the password, on the first member that responds.
 
-        A login that may succeed later is repeated until the time is over. A member that does not
-        listen gets a few seconds.
+        Transient errors are retried until the deadline, but a refused connection only for a few seconds.
 
         Raises:
-            CallFailed: the member does not answer, or says no.
-            SessionEnded: that of the token has.
+            CallFailed: no member responds, or the login is rejected.
+            SessionEnded: the token has expired.
         """
         clock = asyncio.get_running_loop().time
         heard_s = clock()
@@ -191,11 +191,11 @@ class MemberClient:
             await asyncio.sleep(_LOG_IN_PAUSE_S)
 
     async def renew_session(self) -> None:
-        """Let a session that is kept for later commands last longer, if it is time for that and possible.
+        """Renew the session of a saved login if that is due and possible.
 
         Raises:
-            CallFailed: no member answers.
-            SessionEnded: it is too late.
+            CallFailed: no member responds.
+            SessionEnded: the session has expired already.
         """
         try:
             await self._keeper.renew()
@@ -204,14 +204,14 @@ class MemberClient:
                 raise
 
     def keep_session(self) -> str:
-        """Return the token of the session that `log_in` opened, and let the session be."""
+        """Return the token of the session that `log_in` opened, and leave the session open at `close`."""
         return self._connection.keep_session()
 
     async def log_out(self, *, within_s: float) -> None:
-        """End the session that `log_in` opened. Its leased messages return to their queues (S-5).
+        """End the session that `log_in` opened, which requeues its leased messages (S-5).
 
         Raises:
-            CommandFailed: that was not possible in this time.
+            CommandFailed: the logout did not succeed within `within_s`.
         """
         if self.has_own_session:
             self._ends_s = asyncio.get_running_loop().time() + within_s
@@ -219,12 +219,12 @@ class MemberClient:
             self._connection.forget_session()
 
     async def close(self) -> None:
-        """End the session and the connection, in one short attempt: a session that is left behind ends by time."""
+        """Log out with one short attempt and close the connection. A session that is left behind expires."""
         await self._connection.close()
 
 
 class SessionKeeper:
-    """Renews the session of a kept login at the first call, and whenever half of its time is over."""
+    """Renews the session of a saved login at the first call, and again after half of its lifetime."""
 
     def __init__(self, access: Access, call: Callable[[str, Any], Awaitable[Any]]) -> None:
         self._is_kept = access.is_kept
@@ -232,15 +232,15 @@ class SessionKeeper:
         self._due_s = -math.inf
 
     async def renew(self) -> None:
-        """Renew it if it is time for that. Errors are those of the call."""
+        """Renew the session if that is due. Errors of the call are passed on."""
         clock = asyncio.get_running_loop().time
         if self._is_kept and clock() >= self._due_s:
-            answer = await self._call("Accounts.RenewSession", accounts_pb2.RenewSessionRequest())
-            self._due_s = clock() + answer.token_ends_in_ms / 2_000
+            response = await self._call("Accounts.RenewSession", accounts_pb2.RenewSessionRequest())
+            self._due_s = clock() + response.token_ends_in_ms / 2_000
 
 
 async def open_kept_session(access: Access, *, timeout_s: float) -> tuple[str, int]:
-    """Log in and leave the session open. Return its token, and the milliseconds that it lasts unless it is renewed.
+    """Log in and leave the session open. Return its token and its lifetime in milliseconds.
 
     Raises:
         CommandFailed: the login failed.
@@ -251,7 +251,7 @@ async def open_kept_session(access: Access, *, timeout_s: float) -> tuple[str, i
 
 
 async def end_kept_session(access: Access, *, timeout_s: float) -> None:
-    """End a session that was left open; it is no error if it has ended.
+    """End the session of a saved login. It is not an error if it has ended already.
 
     Raises:
         CommandFailed: no member could end it.
@@ -263,13 +263,13 @@ async def end_kept_session(access: Access, *, timeout_s: float) -> None:
 
 @contextlib.asynccontextmanager
 async def connected(access: Access, *, timeout_s: float, needs_leader: bool = True) -> AsyncIterator[MemberClient]:
-    """Return a client for the time of a block that may last `timeout_s` seconds.
+    """Yield a logged-in client whose deadline is `timeout_s` seconds from now.
 
-    A login needs a leader with room on its disk: for calls that need none, the password is shown in place of a session
-    when the cluster cannot take the login.
+    Logging in needs a leader with free disk space. Unless `needs_leader` is set, the client falls back to sending the
+    password with each call when the cluster cannot accept the login.
 
     Raises:
-        CallFailed: as `log_in`.
+        CallFailed: the login failed.
     """
     client = MemberClient(access, ends_s=asyncio.get_running_loop().time() + timeout_s)
     try:

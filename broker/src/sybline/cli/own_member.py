@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING, Final
 
 from sybline.addresses import find_local_host, join_address
 
-if TYPE_CHECKING:  # only needed beside a member
+if TYPE_CHECKING:  # installed only with sybline[broker]
     from sybline.config import Settings
     from sybline.config.settings import AdminSection
 
-# Where the operator mounts it; its pods name the file in the arguments of `serve`, which other processes do not have.
+# The operator mounts the file here. Its pods pass the path to `serve` as an argument, which other processes do not see.
 OPERATOR_CONFIG: Final = Path("/etc/sybline/config/sybline.yaml")
-_SIGNS: Final = ("SYBLINE_", "RAFT_NODE_ID", "SERVER_PORT")  # of a member's environment
+_MEMBER_VARIABLES: Final = ("SYBLINE_", "RAFT_NODE_ID", "SERVER_PORT")  # prefixes
 
 
 @dataclass(frozen=True, slots=True)
 class TlsPaths:
-    """The files that a client of the member needs for TLS."""
+    """The files that a client needs for TLS to the local member."""
 
     ca: Path
     server_certificate: Path
-    cert: Path | None  # to show; None: clients need none
+    cert: Path | None  # the client certificate, if the member requires one
     key: Path | None
 
 
@@ -37,14 +37,14 @@ class OwnMember:
 
     server: str
     user: str
-    password: str = field(repr=False)  # "": its settings have none
+    password: str = field(repr=False)  # empty if the settings have no password
     tls: TlsPaths | None = None
 
 
 def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, str]:
-    """Return the member that the environment describes, or why its settings cannot be used. Neither: there is none."""
+    """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
     file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
-    if file is None and not any(name.startswith(_SIGNS) for name in environment):
+    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment):
         return None, ""
     try:
         from sybline.config import ConfigError, load_settings

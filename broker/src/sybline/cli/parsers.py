@@ -7,7 +7,7 @@ from typing import Any
 def add_command(
     commands: Any, name: str, text: str, *, description: str = "", examples: str = "", allow_abbrev: bool = False
 ) -> Any:
-    """Add a command, and return its parser. `description`: what its own help says; the sentence `text` unless given."""
+    """Add a command and return its parser. `description` heads the command's own help; it defaults to `text`."""
     return commands.add_parser(
         name,
         help=text,
@@ -19,6 +19,6 @@ def add_command(
 
 
 def add_group(commands: Any, name: str, text: str, examples: str = "") -> Any:
-    """Add a command that has commands of its own, and return where to add those."""
+    """Add a group of commands, and return the object to which its subcommands are added."""
     parser = add_command(commands, name, text, examples=examples)
     return parser.add_subparsers(title="commands", metavar="COMMAND", required=True)

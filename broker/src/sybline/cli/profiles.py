@@ -1,7 +1,6 @@
-"""Logins that `sybline login` keeps on this machine, so that later commands need no arguments.
+"""Profiles: the logins that `sybline login` saves on this machine, so that later commands need no arguments.
 
-Each is a file in the user's configuration directory, and only this user may read it. It has a token, and never the
-password.
+Each is a file in the user's configuration directory that only this user can read. It holds a token, never the password.
 """
 
 import argparse
@@ -28,12 +27,12 @@ _NOT_OURS: Final = "not a login that sybline wrote; remove the file and log in a
 
 
 class BadProfile(Exception):
-    """A kept login cannot be read or written. The text says what to do."""
+    """A saved login cannot be read or written. The text says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A kept login."""
+    """A saved login."""
 
     name: str
     servers: tuple[str, ...]
@@ -45,7 +44,7 @@ class Profile:
 
     @property
     def command(self) -> str:
-        """Return what a person types to log in again."""
+        """Return the command that renews this login."""
         return "sybline login" + ("" if self.name == DEFAULT_PROFILE else f" --profile {self.name}")
 
 
@@ -63,10 +62,10 @@ def parse_profile_name(text: str) -> str:
 
 
 def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
-    """Return a kept login; None: there is none of this name that this process may read.
+    """Return a saved login, or None if it does not exist or this process cannot read it.
 
     Raises:
-        BadProfile: the file holds something else.
+        BadProfile: the file is malformed.
     """
     directory = _find_directory(environment)
     if directory is None:
@@ -88,14 +87,14 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
 
 
 def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
-    """Keep a login in place of an earlier one of the same name, and return its file.
+    """Save a login atomically, replacing one of the same name, and return its path.
 
     Raises:
-        BadProfile: that is not possible.
+        BadProfile: the file cannot be written.
     """
     directory = _find_directory(environment)
     if directory is None:
-        raise BadProfile("there is no home directory to keep the login in: set XDG_CONFIG_HOME")
+        raise BadProfile("there is no home directory to save the login in: set XDG_CONFIG_HOME")
     kept = {"servers": profile.servers, "user": profile.user, "token": profile.token}
     paths = {key: str(path) for key in _PATHS if (path := getattr(profile, key)) is not None}
     path = directory / f"{profile.name}.json"
@@ -115,7 +114,7 @@ def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
 
 
 def remove_profile(name: str, environment: Mapping[str, str]) -> None:
-    """Forget a login.
+    """Delete a saved login.
 
     Raises:
         BadProfile: the file cannot be removed.
@@ -129,7 +128,7 @@ def remove_profile(name: str, environment: Mapping[str, str]) -> None:
 
 
 def list_profiles(environment: Mapping[str, str]) -> list[str]:
-    """Return the names of all kept logins."""
+    """Return the names of all saved logins."""
     directory, names = _find_directory(environment), []
     if directory is not None:
         with contextlib.suppress(OSError):
@@ -138,9 +137,9 @@ def list_profiles(environment: Mapping[str, str]) -> list[str]:
 
 
 def _find_directory(environment: Mapping[str, str]) -> Path | None:
-    """Return where logins are kept; None: the user has no home directory."""
+    """Return the directory of the profiles, or None if the user has no home directory."""
     configured = environment.get("XDG_CONFIG_HOME", "")
-    if configured.startswith("/"):  # others are to be ignored, says the specification of this variable
+    if configured.startswith("/"):  # the XDG specification says to ignore relative paths
         return Path(configured, "sybline", "logins")
     home = environment.get("HOME", "")
     return Path(home, ".config", "sybline", "logins") if home.startswith("/") else None

@@ -21,22 +21,22 @@ _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
 class Reader:
-    """The reader of one open file."""
+    """Writes message bodies to a file descriptor, and waits until the other end has read them."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._events = select.poll()
         self._events.register(descriptor, select.POLLOUT)
-        self._count_unread = _find_count(os.fstat(descriptor).st_mode)
+        self._count_unread = _find_unread_ioctl(os.fstat(descriptor).st_mode)
 
-    async def take(self, body: bytes) -> None:
-        """Write a body and return when the reader has taken all of it.
+    async def deliver(self, body: bytes) -> None:
+        """Write a body and return when the reader has read all of it.
 
-        A write blocks only this loop's other tasks, and never for long: it is no larger than the room that is there.
+        It never blocks for long, because each write is no larger than the free space in the pipe.
 
         Raises:
-            BrokenPipeError: the reader has gone, and has not taken all of it.
-            OSError: the body cannot be written, as on a full disk.
+            BrokenPipeError: the reader exited before it had read everything.
+            OSError: the write failed, for example on a full disk.
         """
         rest = memoryview(body)
         while rest:
@@ -46,19 +46,19 @@ class Reader:
         await self._until_empty()
 
     async def _until_room(self) -> None:
-        pauses = _Pauses()
+        backoff = _Backoff()
         while not self._events.poll(0):  # an error counts as room: the write reports it
-            await pauses.next()
+            await backoff.next()
 
     async def _until_empty(self) -> None:
-        pauses = _Pauses()
+        backoff = _Backoff()
         while True:
-            has_gone = any(event & _GONE for _, event in self._events.poll(0))  # first: it may read before it goes
+            has_gone = any(event & _GONE for _, event in self._events.poll(0))  # poll first: it may read, then exit
             if not self._has_unread():
                 return
             if has_gone:
                 raise BrokenPipeError
-            await pauses.next()
+            await backoff.next()
 
     def _has_unread(self) -> bool:
         if self._count_unread is None:
@@ -67,8 +67,8 @@ class Reader:
         return bool(unread)
 
 
-class _Pauses:
-    """Pauses between two checks of the reader. Each is longer than the one before."""
+class _Backoff:
+    """Exponential backoff between two polls of the reader."""
 
     def __init__(self) -> None:
         self._spins = _SPINS
@@ -83,10 +83,10 @@ class _Pauses:
         self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
 
 
-def _find_count(mode: int) -> int | None:
-    """Return the request that counts the bytes which the reader has not read; None: nothing needs to be counted.
+def _find_unread_ioctl(mode: int) -> int | None:
+    """Return the ioctl that counts unread bytes, or None if there is nothing to count.
 
-    Only Linux counts them at the writing end. Elsewhere a body counts as taken when it is written.
+    Only Linux counts them at the writing end. Elsewhere a body counts as read once it is written.
     """
     if not IS_LINUX:
         return None

@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 OUTPUTS: Final = ("table", "json", "yaml")
 _WATCH_S: Final = 2.0
-_CLEAR: Final = "\x1b[H\x1b[2J"  # a terminal's codes: to the top, and erase
-_AS_GRPC: Final = "grpc"  # what the earlier option --json of `sybline members` prints
+_CLEAR: Final = "\x1b[H\x1b[2J"  # ANSI: move the cursor home and clear the screen
+_AS_GRPC: Final = "grpc"  # the format of `sybline members --json`
 
 
 class Shown(NamedTuple):
-    """The result of a command."""
+    """The result of a command, both as data and as text."""
 
     data: "Message | list[Any] | dict[str, Any]"  # for --output json and yaml
     text: str
@@ -31,15 +31,15 @@ class Shown(NamedTuple):
 def add_output_arguments(
     parser: Any, *, may_watch: bool, has_json_flag: bool = False, outputs: Sequence[str] = OUTPUTS
 ) -> None:
-    """Add --output, --watch for commands that only look, and --json for those of the first release."""
-    parser.add_argument("--output", choices=outputs, default=outputs[0], help="(default: %(default)s)")
+    """Add --output, and optionally --watch for read-only commands and --json for the commands of 0.1.0."""
+    parser.add_argument("--output", choices=outputs, default=outputs[0], help="output format (default: %(default)s)")
     if has_json_flag:
         parser.add_argument(
             "--json",
             dest="output",
             action="store_const",
             const=_AS_GRPC,
-            help="print JSON as REST has it, with numbers of 64 bits as text",
+            help="print JSON as the REST API does, with 64-bit integers as strings",
         )
     parser.set_defaults(watch=None)
     if may_watch:
@@ -49,22 +49,22 @@ def add_output_arguments(
             type=seconds,
             const=_WATCH_S,
             metavar="S",
-            help="show it again every S seconds until Ctrl-C (default: %(const)g)",
+            help="refresh every S seconds until Ctrl-C (default: %(const)g)",
         )
 
 
 def describe_stop(arguments: Namespace, uncertain: str) -> str:
-    """Return the effects of a stopped command: `uncertain`, or none for a watched list."""
+    """Return the text about the effects of an interrupted command. A watch has none."""
     return uncertain if arguments.watch is None else "nothing was changed"
 
 
-async def show_result(client: "MemberClient", arguments: Namespace, look: Callable[[], Awaitable[Shown]]) -> int:
-    """Print what `look` returns, and return the exit status. With `--watch`, look until a signal ends the command.
+async def show_result(client: "MemberClient", arguments: Namespace, fetch: Callable[[], Awaitable[Shown]]) -> int:
+    """Print the result of `fetch` and return the exit status. With `--watch`, poll until a signal arrives.
 
     Raises:
-        CommandFailed: the first look failed, or a later one whose repeat would fail, too.
+        CommandFailed: the first poll failed, or a later one failed with an error that is not transient.
     """
-    shown = await look()
+    shown = await fetch()
     if arguments.watch is None:
         print(_format(shown, arguments.output))
         return shown.status
@@ -79,7 +79,7 @@ async def show_result(client: "MemberClient", arguments: Namespace, look: Callab
             client.extend(arguments.timeout)
             try:
                 await client.renew_session()
-                shown = await look()
+                shown = await fetch()
                 break
             except CallFailed as error:  # a member that restarts, or a cluster that elects a leader
                 if not error.is_transient:
@@ -92,7 +92,7 @@ def _print_again(text: str, output: str) -> None:
 
 
 def _format(shown: Shown, output: str, *, is_one_of_many: bool = False) -> str:
-    """Return the text for `--output`. Of many results, programs can tell where each ends."""
+    """Format a result for `--output`. In a series of results, each is delimited so that programs can split them."""
     if output == "table":
         return escape_controls(shown.text, is_multiline=True)
     from sybline.cli.tables import as_dict, as_json

@@ -25,12 +25,12 @@ def add_settings_arguments(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         type=_parse_override,
-        help="set one key, such as listen.grpc_port=2221; wins over environment and file",
+        help="override one setting of the file or the environment, such as listen.grpc_port=2221",
     )
 
 
 def load(arguments: argparse.Namespace) -> "Loaded | None":
-    """Return the settings, or None after every problem was printed."""
+    """Return the settings. If they are invalid, print every problem and return None."""
     from sybline.config import ConfigError
 
     try:
@@ -44,7 +44,7 @@ def load_or_raise(arguments: argparse.Namespace) -> "Loaded":
     """Return the settings.
 
     Raises:
-        ConfigError: they cannot be used.
+        ConfigError: the settings are invalid.
     """
     from sybline.config import load_settings
 
@@ -61,4 +61,4 @@ def _parse_override(text: str) -> tuple[str, str]:
     key, sign, value = text.partition("=")
     if not sign:
         raise argparse.ArgumentTypeError(f"{text!a} is not KEY=VALUE")
-    return trim(key), value  # white space around a path may belong to a name that is there
+    return trim(key), value  # not trimmed: white space may be part of an existing file's name

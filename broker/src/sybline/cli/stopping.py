@@ -1,6 +1,6 @@
-"""Stops a client command after a signal: its work is cancelled, and can still log out before the process ends.
+"""Graceful shutdown of client commands: a signal cancels the work, which can still log out before the process exits.
 
-Otherwise its session would stay, and its leased messages would wait for the end of their lease and count a failed
+Otherwise the session would stay open, and its messages would wait for their leases to expire and count a failed
 attempt.
 """
 
@@ -24,9 +24,9 @@ class Stopped(Exception):
 
 
 def run_until_stopped(work: Coroutine[Any, Any, T], *, end_early: Callable[[], bool] = lambda: False) -> T:
-    """Run the work in a loop of its own and return its result.
+    """Run a coroutine in a new event loop and return its result.
 
-    `end_early` is called at a signal. It returns whether the work ends by itself now; otherwise it is cancelled.
+    `end_early` is called when a signal arrives. If it returns true, the work ends by itself; otherwise it is cancelled.
 
     Raises:
         Stopped: a signal cancelled the work.
@@ -61,9 +61,9 @@ def _signals_to_handle() -> Iterator[signal.Signals]:
 
 
 async def finish(work: Coroutine[Any, Any, T]) -> T:
-    """Run work that a cancellation must not cut off, and let the cancellation take effect afterwards.
+    """Shield a coroutine from cancellation, and let the cancellation take effect after it has finished.
 
-    The work needs a deadline of its own.
+    The coroutine needs a deadline of its own.
     """
     task = asyncio.ensure_future(work)
     is_cancelled = False

@@ -54,7 +54,7 @@ def as_json(message: Message) -> str:
 
 
 def as_dict(message: Message) -> dict[str, Any]:
-    """Return a message as plain data: numbers are numbers, and bytes are text, or base64 if they are none."""
+    """Return a message as plain data. Numbers stay numbers, and bytes become text, or base64 if they are not UTF-8."""
     plain: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)

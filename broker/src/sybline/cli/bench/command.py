@@ -1,4 +1,4 @@
-"""`sybline bench …`: how fast a running cluster is for ordinary Python programs."""
+"""`sybline bench …`: the parsers of the benchmarks, which measure a running cluster with the Python client."""
 
 import argparse
 from collections.abc import Callable
@@ -19,37 +19,34 @@ _RATE_MAX: Final = 10**7
 
 _EXAMPLES: Final = """\
 examples:
-  sybline bench publish --producers 8 --in-flight 1     eight programs that wait for each OK
-  sybline bench publish --no-wait --size 100,1024,9000  one that does not, with three sizes in turn
-  sybline bench consume --count 200000 --consumers 4    a backlog, consumed and settled
-  sybline bench latency --rate 500 --output json        from the publish to the consumer
+  sybline bench publish --producers 8 --in-flight 1     eight producers that wait for each confirm
+  sybline bench publish --no-wait --size 100,1024,9000  one that does not wait, with three sizes in turn
+  sybline bench consume --count 200000 --consumers 4    consume and ack a backlog
+  sybline bench latency --rate 500 --output json        end-to-end latency
 
-It creates a queue of its own, and deletes it at the end. Until then the messages take disk space on all members. A
-command that is killed leaves its queue: `sybline queues list sybline-bench` shows it. Ctrl-C ends the measurement, and
-its figures are printed. All producers and consumers share one process, and so one processor core: run several commands
-at once to find the limit of a fast cluster.
-Exit status 0: done; 1: failed, or the queue is left behind; 2: wrong arguments.
+The benchmark creates its own queue and deletes it at the end. Until then the messages use disk space on all members. If
+it is killed, the queue stays: `sybline queues list sybline-bench` shows it. Ctrl-C ends the run and prints the results.
+All producers and consumers share one process and so one CPU core: run several commands at once to saturate a cluster.
+Exit status 0: success; 1: failure, or the queue is left behind; 2: invalid arguments.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "bench", "measure how fast a running cluster is", _EXAMPLES)
-    parser = _add_action(actions, "publish", "publish, and measure the time until each OK")
+    """Register the commands."""
+    actions = add_group(commands, "bench", "measure the throughput and latency of a cluster", _EXAMPLES)
+    parser = _add_action(actions, "publish", "measure publish throughput and confirm latency")
     waiting = parser.add_mutually_exclusive_group()
     _add_producers(parser, waiting)
-    waiting.add_argument(
-        "--no-wait", action="store_true", help="send without waiting for OKs: the highest rate, and no latencies"
-    )
+    waiting.add_argument("--no-wait", action="store_true", help="do not wait for confirms; measures throughput only")
     _add_end(parser)
     parser.add_argument(
         "--rate",
         type=whole_number(1, _RATE_MAX),
         metavar="N",
-        help="messages a second, of all producers (default: any)",
+        help="total messages per second (default: unlimited)",
     )
 
-    parser = _add_action(actions, "consume", "publish a backlog, then consume and settle it")
+    parser = _add_action(actions, "consume", "publish a backlog, then measure consume throughput")
     _add_consumers(parser)
     parser.add_argument(
         "--count",
@@ -59,7 +56,7 @@ def add_to(commands: Any) -> None:
         help="messages in the backlog (default: %(default)s)",
     )
 
-    parser = _add_action(actions, "latency", "publish and consume, and measure the time in between")
+    parser = _add_action(actions, "latency", "measure end-to-end latency")
     _add_producers(parser, parser)
     _add_consumers(parser)
     _add_end(parser)
@@ -68,7 +65,7 @@ def add_to(commands: Any) -> None:
         type=whole_number(1, _RATE_MAX),
         default=500,
         metavar="N",
-        help="messages a second, of all producers (default: %(default)s)",
+        help="total messages per second (default: %(default)s)",
     )
 
 
@@ -79,13 +76,13 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
         type=_sizes(first=TIME_BYTES if name == "latency" else 1),
         default=(1024,),
         metavar="BYTES[,BYTES…]",
-        help="sizes of the messages, taken in turn (default: 1024)",
+        help="message sizes, used in turn (default: 1024)",
     )
     parser.add_argument(
         "--output",
         choices=("text", "csv", "json"),
         default="text",
-        help="text has a histogram of the latencies (default: text)",
+        help="output format; text includes a latency histogram (default: text)",
     )
     add_connection_arguments(parser)
     parser.set_defaults(
@@ -95,20 +92,20 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
 
 
 def _add_producers(parser: Any, waiting: Any) -> None:
-    """`waiting`: the group of the arguments that say how long a producer waits for OKs."""
+    """Add the producer arguments. `waiting` is the group that gets --in-flight."""
     parser.add_argument(
         "--producers",
         type=whole_number(1, _CONNECTIONS_MAX),
         default=1,
         metavar="N",
-        help="each with a connection of its own (default: 1)",
+        help="number of producers, each with its own connection (default: 1)",
     )
     waiting.add_argument(
         "--in-flight",
         type=whole_number(1, _IN_FLIGHT_MAX),
         default=100,
         metavar="N",
-        help="messages of each producer that wait for their OK at the same time (default: %(default)s)",
+        help="maximum unconfirmed messages per producer (default: %(default)s)",
     )
 
 
@@ -118,7 +115,7 @@ def _add_consumers(parser: Any) -> None:
         type=whole_number(1, _CONNECTIONS_MAX),
         default=1,
         metavar="N",
-        help="each with a connection of its own (default: 1)",
+        help="number of consumers, each with its own connection (default: 1)",
     )
 
 

@@ -1,4 +1,4 @@
-"""The figures of `sybline bench`: counted in bounded memory, and formatted. Pure."""
+"""The results of `sybline bench`: counts them in bounded memory and formats them. It does no I/O."""
 
 import json
 import math
@@ -15,7 +15,7 @@ _MIB: Final = 1 << 20
 
 
 class Latencies:
-    """Counts times."""
+    """A histogram of latencies with logarithmic buckets."""
 
     def __init__(self) -> None:
         self._counts: Counter[int] = Counter()
@@ -23,13 +23,13 @@ class Latencies:
         self.longest_s = 0.0
 
     def add(self, seconds: float) -> None:
-        """Count one."""
+        """Record one latency."""
         self._counts[round(math.log(max(seconds, _SHORTEST_S)) / _STEP)] += 1
         self.count += 1
         self.longest_s = max(self.longest_s, seconds)
 
     def percentile_s(self, percent: float) -> float:
-        """Return the time within which so many per cent were done."""
+        """Return a percentile, in seconds."""
         rest = math.ceil(self.count * percent / 100)
         for bucket in sorted(self._counts):
             rest -= self._counts[bucket]
@@ -105,6 +105,6 @@ class Figures:
 
 
 def _show_ms(seconds: float) -> str:
-    """Return a time with three digits that count."""
+    """Format a time in milliseconds with three significant digits."""
     ms = seconds * 1000
     return f"{ms:,.{max(0, 2 - math.floor(math.log10(max(ms, 0.001))))}f} ms"

@@ -1,7 +1,7 @@
-"""The work of `sybline bench`: a queue of its own, Python clients that use it, and a clock.
+"""The implementation of `sybline bench`: a temporary queue, and Python clients that use it.
 
-The time of a message begins when it was due, not when it was sent. Otherwise a cluster that is slower than `--rate`
-would look fast.
+The latency of a message starts when it was due, not when it was sent, which avoids coordinated omission. Otherwise a
+cluster that is slower than `--rate` would look fast.
 """
 
 import argparse
@@ -43,9 +43,9 @@ class Bench:
         self._figures = Figures(arguments.action, arguments.producers, arguments.consumers)
         self._sizes = cycle(arguments.size)
         self._noise = os.urandom(min(limits.BODY_BYTES_DEFAULT, max(arguments.size)))  # nothing can compress it
-        self._began_s = 0.0  # 0: not yet
+        self._began_s = 0.0  # 0 until the measurement starts
         self._taken = 0  # messages, by producers
-        self._wanted: int | None = None  # messages that consumers have to get; None: not known yet
+        self._wanted: int | None = None  # messages that consumers have to get, once that is known
         self._has_enough = asyncio.Event()  # no producer takes a further message
         self._has_all = asyncio.Event()  # consumers have all messages
 
@@ -60,7 +60,7 @@ class Bench:
         """Measure, print the figures, and return the exit status.
 
         Raises:
-            CommandFailed: the cluster refused something, or did not answer. The figures until then are printed.
+            CommandFailed: the cluster rejected a call or did not respond. The results so far are printed.
         """
         try:
             async with Broker(self._access, timeout=_TIMEOUT_S) as broker:
@@ -99,7 +99,7 @@ class Bench:
                     print(self._figures.show(arguments.output), flush=True)
 
     async def _show_progress(self) -> None:
-        """Keep a line up to date, if a person may be looking."""
+        """Update a progress line, if standard error is a terminal."""
         if sys.stderr is None or not sys.stderr.isatty():
             return
         shown, before = "", 0
@@ -163,7 +163,7 @@ class Bench:
                 self._figures.count(len(body))
 
     async def _next_due_s(self) -> float | None:
-        """Wait until the next message is due, and return since when it is; None: there are enough."""
+        """Wait until the next message is due and return that time, or None if enough messages were published."""
         if self._has_enough.is_set() or self._taken == self._arguments.count:
             return None
         now_s, rate = _now_s(), self._arguments.rate

@@ -1,4 +1,4 @@
-"""The work of `sybline users`, `roles`, `sessions` and `whoami`: a function for each command."""
+"""The implementation of `sybline users`, `roles`, `sessions` and `whoami`, with one function per command."""
 
 from argparse import Namespace
 from collections.abc import Iterable
@@ -15,8 +15,8 @@ from sybline.v1 import admin_pb2, mq_pb2
 _PUBLISHING: Final = ("SubmitMessage", "SubmitBatchedMessages")
 _CONSUMING: Final = ("GetMessages", "Ack", "BatchAck")
 _OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
-_NOTHING: Final = "DENY"  # the role that forbids everything, whatever other roles allow
-_OWN_ROLE: Final = "user."  # and the name of the user: the role with what --producer and --consumer allow it
+_DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
+_OWN_ROLE: Final = "user."  # prefix of the per-user role that holds the permissions of --producer and --consumer
 
 
 async def list_users(client: MemberClient, arguments: Namespace) -> Shown:
@@ -30,41 +30,41 @@ async def list_users(client: MemberClient, arguments: Namespace) -> Shown:
 
 
 async def add_user(client: MemberClient, arguments: Namespace) -> Shown:
-    """Create a user with its roles, and with a role of its own for what it may publish and consume."""
+    """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
     own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
         username=arguments.name, password=arguments.new_password, roles=(*arguments.role, *own)
     )
     try:
-        answer = await client.call_until_known("Accounts.CreateUser", request)
+        response = await client.call_until_known("Accounts.CreateUser", request)
     except CallFailed:
         for role in own:
-            with suppress(CallFailed):  # members refuse this if the user was created after all
+            with suppress(CallFailed):  # members reject this if the user was created after all
                 await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role))
         raise
     if not request.roles:
-        return Shown(answer, f"user {arguments.name} may log in, and nothing else: give it a role, or `users allow`")
-    return Shown(answer, f"user {arguments.name} has the roles {', '.join(request.roles)}")
+        return Shown(response, f"user {arguments.name} has no permissions yet: use `users assign` or `users allow`")
+    return Shown(response, f"user {arguments.name} has the roles {', '.join(request.roles)}")
 
 
 async def allow_user(client: MemberClient, arguments: Namespace) -> Shown:
-    """Add to what the own role of a user allows."""
+    """Add permissions to the user's own role."""
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("nothing to allow: give --producer or --consumer")
     role = await _allow(client, arguments, await _find_role(client, _OWN_ROLE + arguments.name))
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
-    answer = await client.call_until_known("Accounts.AssignRole", request)
-    return Shown(answer, f"user {arguments.name} has the role {role}, which allows it")
+    response = await client.call_until_known("Accounts.AssignRole", request)
+    return Shown(response, f"user {arguments.name} has the permission through the role {role}")
 
 
 async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
     """Create the own role of a user that does not exist yet, and return its name.
 
-    An earlier user of this name may have left a role. Its rights are replaced.
+    An earlier user of this name may have left a role. Its permissions are replaced.
     """
     listed = await client.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=arguments.name))
     if any(user.name == arguments.name for user in listed.users):
-        raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds to what it may do")
+        raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
     return (await _allow(client, arguments, None),)
 
 
@@ -88,67 +88,67 @@ async def _find_role(client: MemberClient, name: str) -> pb.Role | None:
 
 async def remove_user(client: MemberClient, arguments: Namespace) -> Shown:
     """Delete a user, and the role that only it had."""
-    answer = await client.call_until_known("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
+    response = await client.call_until_known("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
     role = await _find_role(client, _OWN_ROLE + arguments.name)
     if role is not None and not role.users:
         await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
-    return Shown(answer, f"user {arguments.name} is deleted")
+    return Shown(response, f"user {arguments.name} is deleted")
 
 
 async def set_password(client: MemberClient, arguments: Namespace) -> Shown:
-    """Give a user a new password. For the own one, members want to see the old one again."""
+    """Change a user's password. To change one's own, members require the old password."""
     name, password, access = arguments.name, arguments.new_password, client.access
     if name == access.user and access.password:
         change = mq_pb2.ChangeCredentials(username=name, oldPassword=access.password, newPassword=password)
-        answer = await client.call("ChangePassword", change)
+        response = await client.call("ChangePassword", change)
     else:
-        answer = await client.call("SetPassword", admin_pb2.SetPasswordRequest(username=name, password=password))
-    return Shown(answer, f"{name} has a new password")
+        response = await client.call("SetPassword", admin_pb2.SetPasswordRequest(username=name, password=password))
+    return Shown(response, f"{name} has a new password")
 
 
 async def assign(client: MemberClient, arguments: Namespace) -> Shown:
     """Give a user a role."""
     request = pb.AssignRoleRequest(username=arguments.name, role=arguments.role)
-    answer = await client.call_until_known("Accounts.AssignRole", request)
-    return Shown(answer, f"user {arguments.name} has the role {arguments.role}")
+    response = await client.call_until_known("Accounts.AssignRole", request)
+    return Shown(response, f"user {arguments.name} has the role {arguments.role}")
 
 
 async def unassign(client: MemberClient, arguments: Namespace) -> Shown:
     """Take a role away from a user."""
     request = pb.UnassignRoleRequest(username=arguments.name, role=arguments.role)
-    answer = await client.call_until_known("Accounts.UnassignRole", request)
-    return Shown(answer, f"user {arguments.name} no longer has the role {arguments.role}")
+    response = await client.call_until_known("Accounts.UnassignRole", request)
+    return Shown(response, f"user {arguments.name} no longer has the role {arguments.role}")
 
 
 async def disable(client: MemberClient, arguments: Namespace) -> Shown:
-    """Forbid a user everything, and end its sessions. Its other roles stay for `enable`."""
-    request = pb.AssignRoleRequest(username=arguments.name, role=_NOTHING)
+    """Deny a user every action and end its sessions. It keeps its other roles for `enable`."""
+    request = pb.AssignRoleRequest(username=arguments.name, role=_DENY_ROLE)
     await client.call_until_known("Accounts.AssignRole", request)
-    answer = await client.call_until_known("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
-    return Shown(answer, f"user {arguments.name} may do nothing, until `sybline users enable {arguments.name}`")
+    response = await client.call_until_known("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
+    return Shown(response, f"user {arguments.name} is disabled until `sybline users enable {arguments.name}`")
 
 
 async def enable(client: MemberClient, arguments: Namespace) -> Shown:
     """Undo `disable`."""
-    request = pb.UnassignRoleRequest(username=arguments.name, role=_NOTHING)
-    answer = await client.call_until_known("Accounts.UnassignRole", request)
-    return Shown(answer, f"user {arguments.name} may do what its other roles allow")
+    request = pb.UnassignRoleRequest(username=arguments.name, role=_DENY_ROLE)
+    response = await client.call_until_known("Accounts.UnassignRole", request)
+    return Shown(response, f"user {arguments.name} is enabled")
 
 
 async def may(client: MemberClient, arguments: Namespace) -> Shown:
-    """Return whether a user may do something."""
+    """Check whether a user has a permission."""
     request = pb.CheckAccessRequest(username=arguments.name, action=arguments.what, entity=arguments.entity)
-    answer = await client.call("Accounts.CheckAccess", request)
-    return Shown(answer, f"{'yes' if answer.allowed else 'no'}: {answer.text}", 0 if answer.allowed else 1)
+    response = await client.call("Accounts.CheckAccess", request)
+    return Shown(response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1)
 
 
 # --- roles ---
 async def list_roles(client: MemberClient, arguments: Namespace) -> Shown:
-    """Return all roles with what they allow."""
+    """Return all roles with their permissions."""
     found = await list_all(
         client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=arguments.prefix), pb.ListRolesResponse()
     )
-    rows = [("ROLE", "USERS", "ALLOWS AND DENIES")]
+    rows = [("ROLE", "USERS", "PERMISSIONS")]
     for role in found.roles:
         name = f"{role.name} (built in)" if role.built_in else role.name
         rows.append((name, str(role.users), _describe(role.rights)))
@@ -166,21 +166,21 @@ async def show_role(client: MemberClient, arguments: Namespace) -> Shown:
 
 
 async def put_role(client: MemberClient, arguments: Namespace) -> Shown:
-    """Create a role, or replace what it allows."""
+    """Create a role, or replace its permissions."""
     rights: dict[str, pb.Right] = {}
     for verdict in ("allow", "deny"):
         for action, entity in getattr(arguments, verdict):
             right = rights.setdefault(action, pb.Right(action=action))
             getattr(right, verdict).append(entity)
     request = pb.PutRoleRequest(name=arguments.name, rights=rights.values())
-    answer = await client.call_until_known("Accounts.PutRole", request)
-    return Shown(answer, f"role {arguments.name}: {_describe(request.rights)}")
+    response = await client.call_until_known("Accounts.PutRole", request)
+    return Shown(response, f"role {arguments.name}: {_describe(request.rights)}")
 
 
 async def delete_role(client: MemberClient, arguments: Namespace) -> Shown:
     """Delete a role."""
-    answer = await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=arguments.name))
-    return Shown(answer, f"role {arguments.name} is deleted")
+    response = await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=arguments.name))
+    return Shown(response, f"role {arguments.name} is deleted")
 
 
 # --- sessions ---
@@ -188,7 +188,7 @@ async def list_sessions(client: MemberClient, arguments: Namespace) -> Shown:
     """Return sessions with the messages that each has leased."""
     request = pb.ListSessionsRequest(username=arguments.name)
     found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
-    rows = [("USER", "SESSION", "LAST USED", "ENDS IN", "HOLDS")]
+    rows = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
     for each in found.sessions:
         held = ", ".join(f"{one.messages:,} of {one.queue} for {show_span(one.held_ms)}" for one in each.held) or "-"
         rows.append((each.username, each.id, f"{show_span(each.used_ms_ago)} ago", show_span(each.ends_in_ms), held))
@@ -198,8 +198,8 @@ async def list_sessions(client: MemberClient, arguments: Namespace) -> Shown:
 async def end_sessions(client: MemberClient, arguments: Namespace) -> Shown:
     """End the sessions of a user."""
     request = pb.EndSessionsRequest(username=arguments.name, id=arguments.id)
-    answer = await client.call_until_known("Accounts.EndSessions", request)
-    return Shown(answer, f"{answer.ended} sessions ended")
+    response = await client.call_until_known("Accounts.EndSessions", request)
+    return Shown(response, f"{response.ended} sessions ended")
 
 
 async def who_am_i(client: MemberClient, _: Namespace) -> Shown:
@@ -208,15 +208,15 @@ async def who_am_i(client: MemberClient, _: Namespace) -> Shown:
     rows = [
         ("user", me.username),
         ("roles", ", ".join(me.roles) or "none"),
-        ("may", _describe(me.rights)),
-        ("login ends in", show_span(me.token_ends_in_ms)),
+        ("permissions", _describe(me.rights)),
+        ("login expires in", show_span(me.token_ends_in_ms)),
     ]
     return Shown(me, "\n".join(show_table(rows)))
 
 
-# --- parts ---
+# --- helpers ---
 def _describe(rights: Iterable[pb.Right]) -> str:
-    """Return rights in a line. Actions with the same names are shown together."""
+    """Format permissions as one line, grouping the actions that apply to the same names."""
     together: dict[tuple[str, str], list[str]] = {}
     for right in rights:
         for verdict, entities in (("", right.allow), ("not ", right.deny)):

@@ -1,4 +1,4 @@
-"""`sybline completion SHELL`: a script with which the Tab key completes commands, options and files."""
+"""`sybline completion SHELL`: prints a shell completion script for commands, options and files."""
 
 import argparse
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from sybline.cli.parsers import add_command
 
 _SHELLS: Final = ("bash", "zsh", "fish")
 _EXAMPLES: Final = """\
-add one of these to the file that your shell reads at its start:
+add one of these to your shell's startup file:
   eval "$(sybline completion bash)"        ~/.bashrc
   eval "$(sybline completion zsh)"         ~/.zshrc, after compinit
   sybline completion fish | source         ~/.config/fish/config.fish
@@ -16,10 +16,8 @@ add one of these to the file that your shell reads at its start:
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
-    parser = add_command(
-        commands, "completion", "print a script that lets the Tab key complete commands", examples=_EXAMPLES
-    )
+    """Register the command."""
+    parser = add_command(commands, "completion", "print a shell completion script", examples=_EXAMPLES)
     parser.add_argument("shell", choices=_SHELLS, metavar="SHELL", help=", ".join(_SHELLS))
     parser.set_defaults(run=run)
 

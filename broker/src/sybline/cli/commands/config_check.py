@@ -1,4 +1,4 @@
-"""`sybline config check`: everything that `serve` would refuse or warn of, without starting anything."""
+"""`sybline config check`: reports every error and warning that `serve` would, without starting a member."""
 
 import argparse
 from typing import TYPE_CHECKING, Any
@@ -25,13 +25,13 @@ Exit status 2: it would not; each problem is one line on standard error.
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
-    actions = add_group(commands, "config", "work with settings")
+    """Register the command."""
+    actions = add_group(commands, "config", "validate a member's configuration")
     parser = add_command(
         actions,
         "check",
-        "validate settings and print the ones in force",
-        description="Validate file, environment and --set as a whole, and print the settings in force.",
+        "validate the configuration and print the effective settings",
+        description="Validate the file, the environment and --set together, and print the effective settings.",
         examples=_EXAMPLES,
     )
     add_settings_arguments(parser)
@@ -39,7 +39,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Print the settings in force and where each comes from, or everything that is wrong."""
+    """Print the effective settings and their sources, or every problem."""
     from sybline.config import ConfigError
     from sybline.config.settings import KEYS, show_setting, value_of
 

@@ -18,13 +18,13 @@ examples:
   sybline console --server orders:2221 --ca ca.crt
   kubectl port-forward svc/orders 2221 & sybline console      for a cluster on Kubernetes
 
-Users log in with their own names, and see what they may. The process keeps nothing; restart it at any time.
+Users log in with their own accounts, and their permissions apply. The process is stateless; restart it at any time.
 It works behind a reverse proxy and under any path without further options. If the proxy serves HTTPS, add --https.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Register the command."""
     parser = add_command(
         commands,
         "console",
@@ -37,7 +37,7 @@ def add_to(commands: Any) -> None:
         type=_address,
         default=DEFAULT_LISTEN,
         metavar="HOST:PORT",
-        help="address of the pages (default: %(default)s)",
+        help="address to listen on (default: %(default)s)",
     )
     parser.add_argument("--https", action="store_true", help="accept logins only by HTTPS, through a proxy")
     parser.add_argument(
@@ -69,7 +69,9 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.console.serving import serve
 
     try:
-        run_until_stopped(serve(access, arguments.listen, is_secure=arguments.https, name=arguments.name, say=_say))
+        run_until_stopped(
+            serve(access, arguments.listen, is_secure=arguments.https, name=arguments.name, say=_print_url)
+        )
     except Stopped:  # nothing was under way that could be lost
         return 0
     except OSError as error:
@@ -77,5 +79,5 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
     return 1
 
 
-def _say(url: str) -> None:
+def _print_url(url: str) -> None:
     print(f"console: {url}", flush=True)

@@ -1,7 +1,10 @@
-"""The work of `sybline consume`.
+"""The implementation of `sybline consume`.
 
-A message is settled after the reader of standard output has taken it. The other leased messages return to their queue
-with the log-out, which counts no failed attempt (S-5). Few messages are leased while the reader is slow.
+Each message is acked after the reader of standard output has read it. The logout requeues the other leased messages
+without a failed attempt (S-5). While the reader is slow, few messages are leased.
+
+The command polls with GetMessages instead of using the client's consumer. A stream does not report that the queue is
+empty, and its leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
 """
 
 import argparse
@@ -20,17 +23,17 @@ from sybline.v1 import mq_pb2
 
 _LEASED_MAX: Final = 100
 _SLOW_S: Final = 0.5  # if the reader needs longer for the leased messages, fewer are leased next time
-_SETTLE_S: Final = 1.0  # messages that the reader has taken are settled at least so often
+_ACK_S: Final = 1.0  # the longest interval between two acks
 _RENEW_S: Final = 10.0  # well below usual leases
-_END_S: Final = 10.0  # to settle and give back, after the command's own time
+_END_S: Final = 10.0  # for the final ack and the logout, beyond the command's deadline
 
 
 async def consume(arguments: argparse.Namespace, access: Access) -> int:
-    """Print and settle messages, or only look at them, and return the exit status.
+    """Print and ack messages, or peek at them, and return the exit status.
 
     Raises:
-        CommandFailed: it could not be done, or there were fewer messages than asked for.
-        NoCredentials: there is a token and no password, and `--peek` needs one.
+        CommandFailed: a call failed, or fewer messages than --count arrived.
+        NoCredentials: `--peek` was given a token instead of a password.
     """
     if sys.stdout is None:  # as after `>&-`
         raise CommandFailed("standard output is closed: nothing was fetched")
@@ -50,9 +53,9 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
 
 
 async def _peek(arguments: argparse.Namespace, access: Access) -> Sequence[Any]:
-    """Lease messages, give them back at once, and return them."""
+    """Lease messages, requeue them at once, and return them."""
     if access.token:
-        text = "--peek needs a password: it logs out to give messages back, which would end the token"
+        text = "--peek needs a password: it logs out to requeue the messages, which would end the token"
         raise NoCredentials(f"{text}; `sybline queues peek` needs none")
     async with connected(access, timeout_s=arguments.timeout) as client:
         amount = arguments.count or _LEASED_MAX
@@ -60,15 +63,15 @@ async def _peek(arguments: argparse.Namespace, access: Access) -> Sequence[Any]:
         try:
             messages: Sequence[Any] = (await client.call_until_known("GetMessages", request)).messages
         finally:
-            await finish(_give_back(client))
+            await finish(_requeue(client))
         return messages
 
 
-async def _give_back(client: MemberClient) -> None:
+async def _requeue(client: MemberClient) -> None:
     try:
         await client.log_out(within_s=_END_S)
     except CommandFailed as error:
-        text = "the messages that were fetched could not be given back: they wait for their lease to end"
+        text = "the fetched messages could not be requeued: they are redelivered when their leases expire"
         raise CommandFailed(text) from error
 
 
@@ -76,7 +79,7 @@ async def _print(reader: Reader, body: bytes) -> None:
     if sys.stdout.isatty():  # a terminal executes escape sequences, and any producer can send them
         body = escape_controls(body.decode(errors="backslashreplace"), is_multiline=True).encode()
     try:
-        await reader.take(body + b"\n")
+        await reader.deliver(body + b"\n")
     except (BrokenPipeError, ConnectionResetError):
         raise BrokenPipeError from None
     except OSError as error:
@@ -84,7 +87,7 @@ async def _print(reader: Reader, body: bytes) -> None:
 
 
 async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None:
-    """Fetch and print as many messages as were asked for; without a number, until the queue is empty."""
+    """Fetch and print --count messages, or all messages until the queue is empty."""
     wanted: int | None = arguments.count
     while wanted is None or consumer.printed < wanted:
         try:
@@ -108,7 +111,7 @@ def _too_few(printed: int, arguments: argparse.Namespace) -> str:
 
 
 class _Consumer:
-    """One session that consumes a queue: the leased messages, and those of them that the reader has taken."""
+    """A session that consumes a queue. It tracks the leased messages, and which of them the reader has read."""
 
     def __init__(self, client: MemberClient, queue: str, reader: Reader) -> None:
         self.printed = 0
@@ -116,65 +119,65 @@ class _Consumer:
         self._queue = queue
         self._reader = reader
         self._amount = 1
-        self._leased = 0  # messages, neither settled nor given back
-        self._taken: list[bytes] = []  # ids, not settled yet
-        self._settled_s = self._now_s()
+        self._leased = 0  # messages, neither acked nor requeued
+        self._read_ids: list[bytes] = []  # not acked yet
+        self._acked_s = self._now_s()
 
     @property
     def left_s(self) -> float:
-        """Return the seconds left of the command's time."""
+        """Return the seconds until the command's deadline."""
         return self._client.left_s
 
     async def fetch(self, amount_max: int | None) -> Sequence[Any]:
-        """Lease some messages; without `amount_max` as many as suits the reader."""
+        """Lease a batch of at most `amount_max` messages. The batch size adapts to the reader's speed."""
         amount = self._amount if amount_max is None else min(self._amount, amount_max)
         self._leased = amount  # a call that is cut off may have leased them
-        fetched: Sequence[Any] = (await self._ask(amount)).messages
+        fetched: Sequence[Any] = (await self._get_messages(amount)).messages
         self._leased = len(fetched)
         return fetched
 
     async def print(self, fetched: Sequence[Any]) -> None:
-        """Print messages, each after the reader has taken the one before, and settle them.
+        """Print messages, each after the reader has read the previous one, and ack them.
 
         Raises:
-            BrokenPipeError: the reader has gone.
-            CommandFailed: the reader is too slow for the command's time, or a call failed.
+            BrokenPipeError: the reader has exited.
+            CommandFailed: the deadline passed while waiting for the reader, or a call failed.
         """
         began_s = self._now_s()
         for message in fetched:
-            await self._hand_over(message.data)
-            self._taken.append(message.id)
+            await self._deliver(message.data)
+            self._read_ids.append(message.id)
             self.printed += 1
-            if self._now_s() - self._settled_s >= _SETTLE_S:
-                await self._settle()
+            if self._now_s() - self._acked_s >= _ACK_S:
+                await self._ack()
         is_slow = self._now_s() - began_s > _SLOW_S
-        await self._settle()
+        await self._ack()
         self._amount = max(1, self._amount // 2) if is_slow else min(_LEASED_MAX, 2 * self._amount)
 
     async def end(self) -> None:
-        """Settle the messages that the reader has taken, and return the others.
+        """Ack the messages that the reader has read, and requeue the others.
 
         Raises:
-            CommandFailed: one of the two was not possible. The text says where the messages are.
+            CommandFailed: either step failed. The text says what becomes of the messages.
         """
         if not self._leased:
             return
         self._client.extend(_END_S)
         try:
-            await self._settle()
+            await self._ack()
         finally:
             if self._leased:
-                await self._give_back()
+                await self._requeue()
 
-    async def _give_back(self) -> None:
+    async def _requeue(self) -> None:
         if self._client.has_own_session:
-            await _give_back(self._client)
+            await _requeue(self._client)
         else:
             text = f"{self._leased} messages that were not read stay leased to the session of the token"
             raise CommandFailed(f"{text}; the next `sybline consume` with it gets them first")
 
-    async def _hand_over(self, body: bytes) -> None:
-        """Print a body; while the reader lets it wait, renew the leases."""
+    async def _deliver(self, body: bytes) -> None:
+        """Print a body, and renew the leases while waiting for the reader."""
         printing = asyncio.ensure_future(_print(self._reader, body))
         try:
             while not printing.done():
@@ -182,26 +185,26 @@ class _Consumer:
                 if printing.done():
                     break
                 if self.left_s <= 0:
-                    raise CommandFailed("time is over, and the reader of standard output has not taken everything")
-                await self._settle()
-                await self._ask(self._leased)  # it returns the messages that the session leases, and renews them (L-2)
+                    raise CommandFailed("timed out waiting for the reader of standard output")
+                await self._ack()
+                await self._get_messages(self._leased)  # this renews the session's leases (L-2)
             printing.result()
         finally:
             printing.cancel()
 
-    async def _settle(self) -> None:
-        self._settled_s = self._now_s()
-        if self._taken:
-            request = mq_pb2.BatchAckUpdate(queueName=self._queue, id=self._taken)
+    async def _ack(self) -> None:
+        self._acked_s = self._now_s()
+        if self._read_ids:
+            request = mq_pb2.BatchAckUpdate(queueName=self._queue, id=self._read_ids)
             try:
                 await self._client.call_until_known("BatchAck", request)
             except CallFailed as error:
-                text = f"{len(self._taken)} messages were printed and may come again, because settling them failed"
+                text = f"{len(self._read_ids)} messages were printed and may be redelivered, because their ack failed"
                 raise CommandFailed(f"{text}: {error}") from error
-            self._leased -= len(self._taken)
-            self._taken.clear()
+            self._leased -= len(self._read_ids)
+            self._read_ids.clear()
 
-    async def _ask(self, amount: int) -> Any:
+    async def _get_messages(self, amount: int) -> Any:
         return await self._client.call_until_known(
             "GetMessages", mq_pb2.RequestMessageData(queueName=self._queue, amount=amount)
         )

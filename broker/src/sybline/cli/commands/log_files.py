@@ -1,4 +1,4 @@
-"""`sybline log inspect` and `sybline log verify`: the data directory of a member that does not run."""
+"""`sybline log inspect` and `sybline log verify`: examine the data directory of a stopped member."""
 
 import argparse
 import sys
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
 
 _EXAMPLES = """\
 examples:
-  sybline log inspect node_data           term, vote and indexes, and which entries are where
-  sybline log verify node_data            read everything; each finding is one line on standard output
+  sybline log inspect node_data           show term, vote, indexes and log files
+  sybline log verify node_data            verify all checksums; print one line per finding
 
-Stop the member first, or look at a copy of its directory. Nothing is ever changed.
-Exit status 0: all is well. 1: something is damaged, or could not be read.
+Stop the member first, or use a copy of its directory. These commands are read-only.
+Exit status 0: no damage found; 1: something is damaged or unreadable.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "log", "look at stored data", _EXAMPLES)
+    """Register the commands."""
+    actions = add_group(commands, "log", "inspect and verify a member's data directory", _EXAMPLES)
     for name, run, help_text in (
         ("inspect", run_inspect, "show the contents of a data directory"),
-        ("verify", run_verify, "read every record and checksum"),
+        ("verify", run_verify, "verify every record and checksum"),
     ):
         parser = add_command(actions, name, help_text, examples=_EXAMPLES)
         parser.add_argument("directory", type=trim_path, metavar="DIR", help="data directory")
@@ -46,7 +46,7 @@ def run_verify(arguments: argparse.Namespace) -> int:
 
 
 def _guarded(directory: Path, work: Callable[[], int]) -> int:
-    """Look at a directory and return the exit status. An error is one line on standard error."""
+    """Run `work` on a data directory and return the exit status. An error is printed as one line."""
     from sybline.storage.errors import CorruptData, DirectoryInUse
 
     try:
@@ -58,7 +58,7 @@ def _guarded(directory: Path, work: Callable[[], int]) -> int:
     except BrokenPipeError:  # `main` handles it
         raise
     except DirectoryInUse as error:
-        print(f"sybline: {error}: stop the member, or look at a copy", file=sys.stderr)
+        print(f"sybline: {error}: stop the member, or use a copy", file=sys.stderr)
     except (CorruptData, OSError) as error:
         print(f"sybline: {' '.join(str(error).split())}", file=sys.stderr)
     return 1
@@ -70,8 +70,8 @@ def _inspect(directory: Path, *, as_json: bool) -> int:
     from sybline.replication.recovery.inspection import inspect
     from sybline.storage.files import RealFiles
 
-    facts = inspect(RealFiles(), directory)
-    print(msgspec.json.encode(facts).decode() if as_json else "\n".join(_lines(facts)))
+    info = inspect(RealFiles(), directory)
+    print(msgspec.json.encode(info).decode() if as_json else "\n".join(_lines(info)))
     return 0
 
 
@@ -91,28 +91,27 @@ def _verify(directory: Path, *, as_json: bool) -> int:
     return 1 if found else 0
 
 
-def _lines(facts: "DirectoryFacts") -> list[str]:
-    vote = f"for member {facts.voted_for}" if facts.voted_for else "for no member"
+def _lines(info: "DirectoryFacts") -> list[str]:
+    vote = f"for member {info.voted_for}" if info.voted_for else "for no member"
     lines = [
-        f"member      {facts.member} of cluster {facts.cluster}, uid {facts.cluster_uid}",
-        f"term        {facts.term}, voted {vote}",
-        f"log         entries {facts.first_index} to {facts.last_index}, last of term {facts.last_term}",
-        f"generation  {facts.generation}",
+        f"member      {info.member} of cluster {info.cluster}, uid {info.cluster_uid}",
+        f"term        {info.term}, voted {vote}",
+        f"log         entries {info.first_index} to {info.last_index}, last of term {info.last_term}",
+        f"generation  {info.generation}",
     ]
-    if facts.checkpoint_index:
+    if info.checkpoint_index:
         lines.append(
-            f"checkpoint  index {facts.checkpoint_index}, term {facts.checkpoint_term}, "
-            f"{facts.checkpoint_bytes:,} bytes"
+            f"checkpoint  index {info.checkpoint_index}, term {info.checkpoint_term}, {info.checkpoint_bytes:,} bytes"
         )
     else:
         lines.append("checkpoint  none")
     lines += [
         f"  member    {m.id} {m.name} {m.address or '-'} {'voter' if m.voter else 'learner'}"
-        for m in facts.checkpoint_members
+        for m in info.checkpoint_members
     ]
     lines.append(f"{'file':<40} {'kind':<5} {'entries':>10} {'first':>14} {'last':>14} {'bytes':>14}")
     lines += [
         f"{f.name:<40} {f.kind:<5} {f.entries:>10} {f.first_index:>14} {f.last_index:>14} {f.bytes:>14,}"
-        for f in facts.files
+        for f in info.files
     ]
     return lines

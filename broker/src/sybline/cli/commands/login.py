@@ -1,4 +1,4 @@
-"""`sybline login` and `sybline logout`: a login that is kept on this machine for later commands."""
+"""`sybline login` and `sybline logout`: save a login on this machine for later commands, and remove it."""
 
 import argparse
 import os
@@ -20,32 +20,32 @@ _TIMEOUT_S: Final = 30.0
 _LOG_OUT_S: Final = 10.0
 _EXAMPLES: Final = """\
 examples:
-  sybline login --server orders:2221 --ca ca.crt --user ann      asks for the password
+  sybline login --server orders:2221 --ca ca.crt --user ann      prompts for the password
   sybline queues list                                            needs no arguments now
-  sybline login --profile test --server test-orders:2221         a second one, beside it
+  sybline login --profile test --server test-orders:2221         save a second login
   sybline queues list --profile test                             or SYB_PROFILE=test
-  sybline login                                                  again, when it has ended
+  sybline login                                                  log in again after expiry
 
-Address, user, paths of certificates and a token are kept in ~/.config/sybline, readable for you alone; the password is
-not. Each command lets the token last longer. Arguments and the variables SYB_PASSWORD and SYB_TOKEN outweigh what is
-kept. With --server and without --profile, nothing that is kept is used: no token goes to another cluster.
+The address, user, certificate paths and token are saved in ~/.config/sybline, readable only by you. The password is not
+saved. Each command renews the token. Arguments, SYB_PASSWORD and SYB_TOKEN override the saved values. With --server and
+without --profile, the saved login is not used, so its token is never sent to another cluster.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add both commands to the parser's."""
-    parser = add_command(commands, "login", "log in, for later commands without arguments", examples=_EXAMPLES)
+    """Register both commands."""
+    parser = add_command(commands, "login", "log in and save the login for later commands", examples=_EXAMPLES)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S, is_login=True)
     parser.set_defaults(run=run_login)
-    parser = add_command(commands, "logout", "end a login that `sybline login` has kept, and forget it")
+    parser = add_command(commands, "logout", "end and delete a saved login")
     add_profile_argument(parser)
     parser.set_defaults(run=run_logout)
 
 
 def run_login(arguments: argparse.Namespace) -> int:
-    """Log in, keep the login and return the exit status."""
+    """Log in, save the login and return the exit status."""
     return run_client(
-        arguments, lambda access: _log_in(arguments, access), if_stopped="nothing was kept", load=load_new_login
+        arguments, lambda access: _log_in(arguments, access), if_stopped="nothing was saved", load=load_new_login
     )
 
 
@@ -64,11 +64,13 @@ def _log_in(arguments: argparse.Namespace, access: Access) -> int:
 
 def run_logout(arguments: argparse.Namespace) -> int:
     """End and forget a login, and return the exit status."""
-    return run_client(arguments, _log_out, if_stopped="the login is forgotten; it ends by itself", load=_forget)
+    return run_client(
+        arguments, _log_out, if_stopped="the saved login is deleted, and its session will expire", load=_forget
+    )
 
 
 def _forget(arguments: argparse.Namespace) -> Access:
-    """Forget a login, and return its access, to end the session with."""
+    """Delete a saved login, and return its access so that the session can be ended."""
     name = name_profile(arguments)
     profile = read_profile(name, os.environ)
     if profile is None:
@@ -84,6 +86,6 @@ def _log_out(access: Access) -> int:
     try:
         run_until_stopped(end_kept_session(access, timeout_s=_LOG_OUT_S))
     except CommandFailed as error:
-        raise CommandFailed(f"the login is forgotten here, and ends by itself: {error}") from error
+        raise CommandFailed(f"the saved login is deleted, and its session will expire: {error}") from error
     print(f"{access.user} is logged out")
     return 0

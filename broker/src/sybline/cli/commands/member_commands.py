@@ -1,8 +1,8 @@
-"""The work of `sybline members …`: the calls of each command, and which of them are repeated.
+"""The implementation of `sybline members …`.
 
-A change is sent with the version of the configuration it is based on, so it is carried out at most once. Where the
-outcome is unknown it is sent again with the same version: then either it is carried out now, or the version is
-stale and the configuration shows whether the change is in it.
+Each change carries the version of the configuration that it is based on, so it is applied at most once. If its outcome
+is unknown, it is retried with the same version. Then it is either applied now, or the version is stale and the
+configuration shows whether the change was made.
 """
 
 import argparse
@@ -36,7 +36,7 @@ async def run_command(arguments: argparse.Namespace, access: Access) -> int:
     """Run the command that the arguments name and return the exit status.
 
     Raises:
-        CommandFailed: it could not be done, or not in time.
+        CommandFailed: the command failed or timed out.
     """
     needs_leader = arguments.action not in _LEADERLESS and not (arguments.action == "list" and arguments.own_view)
     async with connected(access.for_administration(), timeout_s=arguments.timeout, needs_leader=needs_leader) as client:
@@ -48,7 +48,7 @@ async def explain_forced_removal(arguments: argparse.Namespace, access: Access) 
     """Return the warning before the forced removal that the arguments ask for.
 
     Raises:
-        CommandFailed: the member that is asked does not say.
+        CommandFailed: the call failed.
     """
     async with connected(access.for_administration(), timeout_s=arguments.timeout) as client:
         request = admin.MayStopRequest(id=arguments.id)
@@ -67,10 +67,10 @@ class _Command:
         print(line, file=sys.stderr, flush=True)
 
     async def membership(self, *, own_view: bool = False) -> admin.Membership:
-        """Return the leader's view, or that of the member that is asked."""
+        """Return the leader's view of the membership, or the connected member's own view."""
         request = admin.ListMembersRequest(own_view=own_view)
-        answer: admin.ListMembersResponse = await self.client.call("ListMembers", request)
-        return answer.membership
+        response: admin.ListMembersResponse = await self.client.call("ListMembers", request)
+        return response.membership
 
     async def expected_version(self) -> int:
         """Return the version that the change is based on."""
@@ -80,30 +80,30 @@ class _Command:
         return (await self.membership()).configuration.version
 
     async def change(self, method: str, request: Any, is_done: _IsDone) -> admin.Configuration:
-        """Carry out a change whose request has an expected version. Repeated calls carry it out once at most.
+        """Apply a change whose request has an expected version. Retries apply it at most once.
 
         Raises:
-            CallFailed: refused.
-            CommandFailed: no outcome in time.
+            CallFailed: the change was rejected.
+            CommandFailed: its outcome was not known in time.
         """
         may_be_made = False
         while True:
             try:
-                answer = await self.client.call(method, request)
+                response = await self.client.call(method, request)
             except CallFailed as error:
                 may_be_made = may_be_made or error.is_outcome_unknown
                 if not error.is_transient:
                     return await self._find_outcome(error, is_done, may_be_made=may_be_made)
                 last = error
             else:
-                configuration: admin.Configuration = answer.configuration
+                configuration: admin.Configuration = response.configuration
                 return configuration
             if self.client.left_s <= PAUSE_S:
                 raise last
             await asyncio.sleep(PAUSE_S)
 
     async def _find_outcome(self, error: CallFailed, is_done: _IsDone, *, may_be_made: bool) -> admin.Configuration:
-        """Return the configuration if an earlier attempt made the change that is refused now."""
+        """Return the configuration if an earlier attempt made the change that is rejected now, and raise otherwise."""
         if may_be_made:
             configuration = (await self.membership()).configuration
             if is_done(configuration):
@@ -111,7 +111,7 @@ class _Command:
         raise error
 
 
-# --- looking ---
+# --- queries ---
 async def _list(session: _Command) -> Shown:
     view = await session.membership(own_view=session.arguments.own_view)
     return Shown(view, show_membership(view))
@@ -128,7 +128,7 @@ async def _may_stop(session: _Command) -> Shown:
     return Shown(verdict, show_verdict(verdict), 0 if verdict.allowed else 1)
 
 
-# --- changing ---
+# --- changes ---
 async def _add(session: _Command) -> Shown:
     """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
     arguments = session.arguments
@@ -138,14 +138,14 @@ async def _add(session: _Command) -> Shown:
     )
     try:
         configuration = await session.change("AddMember", request, lambda now: _at(now, arguments.address) is not None)
-        refusal = CommandFailed("the new member was removed again by another command")
+        failure = CommandFailed("the new member was removed again by another command")
     except CallFailed as error:
         if error.reason != "ALREADY_MEMBER":
             raise
-        configuration, refusal = (await session.membership()).configuration, error
+        configuration, failure = (await session.membership()).configuration, error
     member = _at(configuration, arguments.address)
     if member is None:
-        raise refusal
+        raise failure
     session.note(f"{describe_member(member)} is a {role_of(member)}")
     if member.role == admin.MEMBER_ROLE_LEARNER and not arguments.learner:
         configuration = await _promote_when_caught_up(session, member)
@@ -153,12 +153,12 @@ async def _add(session: _Command) -> Shown:
 
 
 async def _wait_for_listener(session: _Command, address: str) -> None:
-    """Wait until a member answers at the address, because it may have been started just now.
+    """Wait until a member responds at the address, because it may have just been started.
 
     Raises:
-        CallFailed: none does.
+        CallFailed: no member responded in time.
     """
-    is_told, clock = False, asyncio.get_running_loop().time
+    is_reported, clock = False, asyncio.get_running_loop().time
     ends_s = clock() + min(_REACH_S, session.client.left_s)
     while True:
         try:
@@ -168,16 +168,16 @@ async def _wait_for_listener(session: _Command, address: str) -> None:
             is_early = error.failure.is_busy or error.reason == "UNREACHABLE"
             if not is_early or clock() + PAUSE_S >= ends_s:
                 raise
-            if not is_told:
+            if not is_reported:
                 session.note(f"waiting for a member at {address}")
-                is_told = True
+                is_reported = True
         await asyncio.sleep(PAUSE_S)
 
 
 async def _promote_when_caught_up(session: _Command, member: admin.Member) -> admin.Configuration:
-    """Wait until the learner has caught up, and promote it. Failed calls are repeated until the time is over."""
+    """Wait until the learner has caught up, and promote it. Transient errors are retried until the deadline."""
     name = describe_member(member)
-    told, told_s, text = "", 0.0, ""
+    reported, reported_s, text = "", 0.0, ""
     while True:
         try:
             configuration, text = await _try_to_promote(session, member.id)
@@ -186,16 +186,18 @@ async def _promote_when_caught_up(session: _Command, member: admin.Member) -> ad
         except CallFailed as error:
             if not (error.is_transient or error.is_conflict):
                 raise
-            if not text or session.client.left_s > PAUSE_S:  # otherwise the call failed because our own time ended
+            if (
+                not text or session.client.left_s > PAUSE_S
+            ):  # otherwise the call failed because of the command's deadline
                 text = str(error)
         now_s = asyncio.get_running_loop().time()
-        if text != told and now_s - told_s >= _PROGRESS_S:
+        if text != reported and now_s - reported_s >= _PROGRESS_S:
             session.note(f"{name}: {text}")
-            told, told_s = text, now_s
+            reported, reported_s = text, now_s
         if session.client.left_s <= PAUSE_S:
             raise CommandFailed(
-                f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); it goes "
-                f"on by itself, promote it later: sybline members promote {member.id}"
+                f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); it keeps "
+                f"catching up, promote it later: sybline members promote {member.id}"
             )
         await asyncio.sleep(PAUSE_S)
 
@@ -209,12 +211,12 @@ async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configu
     if each.member.role == admin.MEMBER_ROLE_VOTER:
         return view.configuration, "a voter"
     if not each.connected:
-        return None, "the leader does not reach it"
+        return None, "the leader cannot reach it"
     if not (each.healthy and each.caught_up):
         return None, f"{each.lag_entries:,} entries behind"
     request = admin.PromoteMemberRequest(id=member, expected_version=view.configuration.version)
-    answer = await session.client.call("PromoteMember", request)
-    return answer.configuration, "a voter"
+    response = await session.client.call("PromoteMember", request)
+    return response.configuration, "a voter"
 
 
 async def _promote(session: _Command) -> Shown:
@@ -256,14 +258,14 @@ async def _transfer_leadership(session: _Command) -> Shown:
     target = session.arguments.id
     before = (await session.membership()).leader
     try:
-        answer = await session.client.call("TransferLeadership", admin.TransferLeadershipRequest(target=target))
+        response = await session.client.call("TransferLeadership", admin.TransferLeadershipRequest(target=target))
     except CallFailed as error:
         if not error.is_outcome_unknown:
             raise
-        answer = admin.TransferLeadershipResponse(leader=(await session.membership()).leader)
-        if answer.leader == before or target not in (0, answer.leader):
+        response = admin.TransferLeadershipResponse(leader=(await session.membership()).leader)
+        if response.leader == before or target not in (0, response.leader):
             raise
-    return Shown(answer, f"member {answer.leader} leads")
+    return Shown(response, f"member {response.leader} is the leader")
 
 
 _COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, Shown]]]] = {
@@ -278,7 +280,7 @@ _COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, Shown]]]] 
 }
 
 
-# --- parts ---
+# --- helpers ---
 def _show_change(configuration: admin.Configuration, member: int) -> Shown:
     return Shown(configuration, describe_change(configuration, _with_id(configuration, member), member))
 

@@ -8,7 +8,7 @@ from sybline.v1 import admin_pb2 as admin
 _ROLES: Final = {
     admin.MEMBER_ROLE_VOTER: "voter",
     admin.MEMBER_ROLE_LEARNER: "learner",
-    admin.MEMBER_ROLE_UNSPECIFIED: "no member",
+    admin.MEMBER_ROLE_UNSPECIFIED: "not a member",
 }
 
 
@@ -19,27 +19,27 @@ def describe_member(member: admin.Member) -> str:
 
 
 def role_of(member: admin.Member) -> str:
-    """Return the word for a member's role."""
+    """Return the label for a member's role."""
     return _ROLES[member.role]
 
 
 def show_membership(view: admin.Membership) -> str:
     """Return the table of `list`."""
-    rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARD", "STATE")]
+    rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE")]
     rows += [_row(view, each) for each in view.members]
     return "\n".join([_headline(view), *show_table(rows)])
 
 
 def _headline(view: admin.Membership) -> str:
     pending = "" if view.committed else " (not committed yet)"
-    leader = f"member {view.leader} leads" if view.leader else "no leader is known"
-    source = "confirmed by a quorum" if view.confirmed else f"as member {view.observer} knows it"
+    leader = f"leader {view.leader}" if view.leader else "no leader is known"
+    source = "confirmed by a quorum" if view.confirmed else f"local view of member {view.observer}"
     line = f"configuration {view.configuration.version}{pending}, term {view.term}, {leader}, {source}"
     return line + _describe_state_version(view)
 
 
 def _describe_state_version(view: admin.Membership) -> str:
-    """Return the version of the replicated state; "" where the member that was asked is too old to tell it."""
+    """Describe the version of the replicated state, unless the member is too old to report it."""
     if not view.state_version:
         return ""
     because = view.state_version_held_back_because
@@ -57,16 +57,16 @@ def _row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
 
 
 def state_of(view: admin.Membership, each: admin.MemberView) -> str:
-    """Return what the observer of a view knows of a member's health."""
+    """Return the label for a member's state, as far as the observer of the view knows it."""
     if each.leads:
-        return "leads"
+        return "Leader"
     if view.observer != view.leader:
-        return "connected" if each.connected else "not connected"
+        return "Connected" if each.connected else "Disconnected"
     if not each.connected:
-        return "not connected"
+        return "Disconnected"
     if not each.healthy:
-        return "connected, not heard"
-    return "healthy" if each.caught_up else "catching up"
+        return "Unresponsive"
+    return "Follower" if each.caught_up else "Catching up"
 
 
 def show_status(status: admin.MemberStatusResponse) -> str:
@@ -79,26 +79,26 @@ def show_status(status: admin.MemberStatusResponse) -> str:
         ("address", member.address or "-"),
         ("cluster", f"{status.cluster_id}, {_show_uid(status.cluster_uid)}"),
         ("configuration", str(status.configuration_version)),
-        ("serves", "yes" if status.ready else f"no: {status.not_ready_because}"),
-        ("publishes", f"refused: {because}" if (because := status.publishes_refused_because) else "taken"),
+        ("ready", "yes" if status.ready else f"no: {status.not_ready_because}"),
+        ("publishes", f"rejected: {because}" if (because := status.publishes_refused_because) else "accepted"),
         (
             "logins",
-            f"refused, cannot use Redis: {because}"
+            f"rejected, cannot use Redis: {because}"
             if (because := status.session_store_unreachable_because)
-            else "taken",
+            else "accepted",
         ),
         ("settings", _show_settings(status)),
         ("version", status.version),
-        ("term", f"{status.term}, {f'member {status.leader} leads' if status.leader else 'no leader'}"),
+        ("term", f"{status.term}, {f'leader {status.leader}' if status.leader else 'no leader'}"),
         (
             "log",
             f"entries {status.first_index:,} to {status.last_index:,}, {show_bytes(status.log_bytes)}, "
-            f"of these {show_bytes(status.log_live_bytes)} waiting messages",
+            f"of these {show_bytes(status.log_live_bytes)} queued messages",
         ),
         ("committed", f"{status.commit_index:,}"),
         ("applied", f"{status.applied_index:,}"),
         ("disk", f"{show_bytes(status.disk_free_bytes)} free"),
-        ("short of", ", ".join(status.short_of) or "nothing"),
+        ("alarms", ", ".join(status.short_of) or "none"),
         ("certificates", "; ".join(map(_show_certificate, status.certificates)) or "none, TLS is off"),
     ]
     return "\n".join(show_table(rows))
@@ -106,14 +106,14 @@ def show_status(status: admin.MemberStatusResponse) -> str:
 
 def _show_settings(status: admin.MemberStatusResponse) -> str:
     if status.settings_refused_because:
-        return f"as before, the file is refused: {status.settings_refused_because}"
+        return f"unchanged, the file is invalid: {status.settings_refused_because}"
     parts = [f"restart for {', '.join(status.settings_pending)}"] if status.settings_pending else []
-    return "; ".join((*parts, *status.settings_outweighed)) or "in force"
+    return "; ".join((*parts, *status.settings_outweighed)) or "applied"
 
 
 def _show_certificate(certificate: admin.MemberCertificate) -> str:
-    ends = f"ends in {show_span(certificate.ends_in_ms)}" if certificate.ends_in_ms else "has ended"
-    return f"for {certificate.usage} {ends}{', replace it' if certificate.ends_soon else ''}"
+    expiry = f"expires in {show_span(certificate.ends_in_ms)}" if certificate.ends_in_ms else "has expired"
+    return f"for {certificate.usage} {expiry}{', renew it' if certificate.ends_soon else ''}"
 
 
 def _show_uid(uid: int) -> str:
@@ -142,11 +142,11 @@ def describe_change(configuration: admin.Configuration, member: admin.Member | N
 
 def describe_forced_removal(verdict: admin.MayStopResponse, member: int) -> str:
     """Return the warning before a forced removal, from the leader's present view of the other members."""
-    facts = verdict.evidence
-    fit = ", ".join(map(str, facts.fit_without_it)) or "none"
+    evidence = verdict.evidence
+    fit = ", ".join(map(str, evidence.fit_without_it)) or "none"
     return (
         f"Without member {member}, the voters that are healthy and caught up are: {fit}. If they are "
-        "no quorum of the voters that stay, nothing can be written or changed until more return, and "
+        "not a quorum of the remaining voters, nothing can be written or changed until more return, and "
         f"what was acknowledged by member {member} and members that never return is lost. Its id can "
         "never be used again."
     )

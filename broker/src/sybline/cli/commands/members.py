@@ -1,4 +1,4 @@
-"""`sybline members …`: list, add, change and remove members, and find out whether one may be stopped."""
+"""`sybline members …`: the parsers of the commands that list, add, change and remove members."""
 
 import argparse
 import sys
@@ -16,61 +16,59 @@ _ADD_WAIT_S: Final = 600.0  # a learner may have a lot to receive
 _EXAMPLES: Final = """\
 examples:
   sybline members list --server broker-0:2221 --password-file pw
-  kubectl exec orders-0 -- sybline members list    in a pod no argument is needed
-  sybline members add broker-3:1111                add it, wait until it has caught up, make it a voter
+  kubectl exec orders-0 -- sybline members list    in a pod, no arguments are needed
+  sybline members add broker-3:1111                add a learner and promote it once it has caught up
   sybline members may-stop 2 && kubectl delete pod broker-1
   sybline members remove 2
 
-Any member answers. Exit status 0: done, or yes; 1: refused, failed, or no; 2: wrong arguments.
-More: docs/operations/README.md
+Any member can be the server. Exit status 0: success, or yes; 1: failure, or no; 2: invalid arguments.
+More: docs/operations/without-kubernetes.md
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
+    """Register the commands."""
     actions = add_group(commands, "members", "list and change the members of a running cluster", _EXAMPLES)
-    _add_looking(actions)
-    _add_changing(actions)
+    _add_queries(actions)
+    _add_changes(actions)
 
 
-def _add_looking(actions: Any) -> None:
-    parser = _add_action(actions, "list", "show the members and the state of each", may_watch=True)
+def _add_queries(actions: Any) -> None:
+    parser = _add_action(actions, "list", "list the members and their state", may_watch=True)
     parser.add_argument(
-        "--own-view", action="store_true", help="show what the called member knows itself; works without a leader"
+        "--own-view", action="store_true", help="show the local view of --server; works without a leader"
     )
-    _add_action(actions, "status", "show state, log and disk of the called member", may_watch=True)
-    parser = _add_action(actions, "may-stop", "say whether a member may be stopped now, and why")
+    _add_action(actions, "status", "show the state, log and disk of the member at --server", may_watch=True)
+    parser = _add_action(actions, "may-stop", "check whether it is safe to stop a member now")
     _add_id(parser)
 
 
-def _add_changing(actions: Any) -> None:
+def _add_changes(actions: Any) -> None:
     parser = _add_action(actions, "add", "add a running, empty member and make it a voter", wait_s=_ADD_WAIT_S)
-    parser.add_argument("address", metavar="HOST:PORT", help="address at which it listens for other members")
-    parser.add_argument("--name", default="", help="name in lists (default: its own name)")
-    parser.add_argument(
-        "--learner", action="store_true", help="only add it as a learner; do not wait until it has caught up"
-    )
+    parser.add_argument("address", metavar="HOST:PORT", help="peer address of the new member")
+    parser.add_argument("--name", default="", help="display name (default: the member's own name)")
+    parser.add_argument("--learner", action="store_true", help="add it as a learner, and do not promote it")
     _add_version(parser)
 
-    parser = _add_action(actions, "promote", "make a learner that has caught up a voter")
+    parser = _add_action(actions, "promote", "promote a caught-up learner to voter")
     _add_id(parser)
     _add_version(parser)
 
-    parser = _add_action(actions, "remove", "remove a member for good")
+    parser = _add_action(actions, "remove", "remove a member permanently")
     _add_id(parser)
     parser.add_argument(
-        "--force", action="store_true", help="remove it even if the healthy voters that stay are no quorum; asks first"
+        "--force", action="store_true", help="remove it even if the remaining healthy voters are not a quorum"
     )
-    parser.add_argument("--yes", action="store_true", help="with --force: do not ask")
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation of --force")
     _add_version(parser)
 
     parser = _add_action(actions, "update", "change the address of a member")
     _add_id(parser)
-    parser.add_argument("address", metavar="HOST:PORT", help="address at which the others reach it")
+    parser.add_argument("address", metavar="HOST:PORT", help="new peer address")
     _add_version(parser)
 
-    parser = _add_action(actions, "transfer-leadership", "make another member the leader")
-    _add_id(parser, nargs="?", default=0, text="of the new leader (default: the member with the longest log)")
+    parser = _add_action(actions, "transfer-leadership", "transfer leadership to another member")
+    _add_id(parser, nargs="?", default=0, text="ID of the new leader (default: the member with the longest log)")
 
 
 def _add_action(actions: Any, name: str, text: str, *, wait_s: float = _WAIT_S, may_watch: bool = False) -> Any:
@@ -81,7 +79,7 @@ def _add_action(actions: Any, name: str, text: str, *, wait_s: float = _WAIT_S, 
     return parser
 
 
-def _add_id(parser: Any, *, text: str = "of the member, as listed", **more: Any) -> None:
+def _add_id(parser: Any, *, text: str = "member ID", **more: Any) -> None:
     parser.add_argument("id", type=whole_number(1), metavar="ID", help=text, **more)
 
 
@@ -90,7 +88,7 @@ def _add_version(parser: Any) -> None:
         "--expected-version",
         type=whole_number(0),
         metavar="N",
-        help="refuse unless the configuration has this version (default: the one just read)",
+        help="fail unless the configuration has this version (default: the current one)",
     )
 
 
@@ -99,7 +97,7 @@ def run(arguments: argparse.Namespace) -> int:
     return run_client(
         arguments,
         lambda access: _run(arguments, access),
-        if_stopped=describe_stop(arguments, "what was sent may have been done, see `sybline members list`"),
+        if_stopped=describe_stop(arguments, "the change may have been made, see `sybline members list`"),
     )
 
 

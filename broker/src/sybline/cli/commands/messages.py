@@ -1,4 +1,4 @@
-"""`sybline publish` and `sybline consume`: messages from and to a terminal or a script."""
+"""`sybline publish` and `sybline consume`: the parsers."""
 
 import argparse
 import os
@@ -13,50 +13,50 @@ _TIMEOUT_S: Final = 60.0
 
 _PUBLISH_EXAMPLES: Final = """\
 examples:
-  sybline publish --create orders first second     one message for each text
-  sybline publish orders < lines.txt               one for each line that is not empty
+  sybline publish --create orders first second     one message per argument
+  sybline publish orders < lines.txt               one message per non-empty line
 
-A call that fails for a while is repeated until the time is over, and its message is stored only once. If it is unknown
-whether the message is stored, the repeats end after three and a half minutes, because later it could be stored twice.
-Exit status 0: all are acknowledged, which means fsynced on a majority of members; 1: not all; 2: wrong arguments.
+Transient errors are retried until the timeout, and a retried message is stored only once. If it is unknown whether a
+message is stored, the retries stop within five minutes, because it could be duplicated after that.
+--create uses the cluster's queue defaults and adds a dead-letter queue. If the cluster sets no limit on attempts, the
+limit is 3.
+Exit status 0: all messages are confirmed (fsynced on a majority of members); 1: not all are; 2: invalid arguments.
 """
 _CONSUME_EXAMPLES: Final = """\
 examples:
-  sybline consume orders                 all that wait now, each on a line
-  sybline consume orders --count 10      ten; waits for them until the time is over
-  sybline consume orders | head -1       one: the others go back
-  sybline consume orders --peek          shows up to 100 and leaves them in the queue
+  sybline consume orders                 drain the queue, one message per line
+  sybline consume orders --count 10      wait for ten messages, until the timeout
+  sybline consume orders | head -1       ack one message and requeue the others
+  sybline consume orders --peek          print up to 100 messages and leave them in the queue
 
-A message is settled after it was printed and, if the output is a pipe, after the next program has read it. The others
-go back to their places when that program ends, and on Ctrl-C, SIGTERM and SIGHUP, without a failed attempt. A message
-is printed at least once: again if the command is killed before it has settled it.
+A message is acked after it was printed and, if the output is a pipe, after the next program has read it. When that
+program exits, and on Ctrl-C, SIGTERM and SIGHUP, the other messages are requeued in order, without a failed attempt.
+Delivery is at least once: a message is printed again if the command is killed before its ack.
 
---peek takes the first messages for a moment and gives them back. It prints one answer: 10,000 messages or 4 MiB at
-most. It does not see messages that other consumers have. Meanwhile other consumers do not get these messages, and may
-get later ones first. If the command is killed in that moment, they wait for their lease and count a failed attempt.
-Exit status 0: done; 1: failed, or fewer than asked for; 2: wrong arguments.
+--peek leases the first messages and requeues them at once. It prints at most 10,000 messages or 4 MiB, and does not see
+messages that other consumers hold. Meanwhile other consumers may get later messages first. If the command is killed in
+that moment, the leases expire and count as a failed attempt. `sybline queues peek` takes no lease.
+Exit status 0: success; 1: failure, or fewer messages than --count; 2: invalid arguments.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add both commands to the parser's."""
+    """Register both commands."""
     publish = _add_command(commands, "publish", "publish messages", _PUBLISH_EXAMPLES)
-    publish.add_argument(
-        "routing_key", metavar="KEY", help="routing key; --create makes a queue with the same name as its key"
-    )
+    publish.add_argument("routing_key", metavar="KEY", help="routing key; with --create, also the name of the queue")
     publish.add_argument(
         "texts",
         nargs="*",
         type=os.fsencode,
         metavar="TEXT",
-        help="messages (default: the lines of the input that are not empty)",
+        help="message bodies (default: the non-empty lines of standard input)",
     )
     publish.texts = "texts"  # as in `publish orders --create hello`
-    publish.add_argument("--create", action="store_true", help="make the queue first, unless there is one of that name")
-    consume = _add_command(commands, "consume", "print and settle messages", _CONSUME_EXAMPLES)
-    consume.add_argument("queue", metavar="QUEUE")
+    publish.add_argument("--create", action="store_true", help="create the queue if it does not exist")
+    consume = _add_command(commands, "consume", "print and ack messages", _CONSUME_EXAMPLES)
+    consume.add_argument("queue", metavar="QUEUE", help="queue to consume from")
     consume.add_argument(
-        "--count", type=whole_number(1), metavar="N", help="how many messages (default: all that wait now)"
+        "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
     consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
 
@@ -67,7 +67,7 @@ def run(arguments: argparse.Namespace) -> int:
     return run_client(
         arguments,
         lambda access: _run(arguments, access),
-        if_stopped="the last message may have been published" if is_publish else "what was not read is given back",
+        if_stopped="the last message may have been published" if is_publish else "unread messages are requeued",
     )
 
 

@@ -1,4 +1,4 @@
-"""`sybline recover`: start a new cluster from one survivor when a majority of the members is lost for good."""
+"""`sybline recover`: bootstrap a new cluster from one survivor after a permanent loss of the quorum."""
 
 import argparse
 import os
@@ -17,21 +17,21 @@ if TYPE_CHECKING:  # `--help` needs none of these
 
 _EXAMPLES: Final = """\
 examples:
-  sybline recover /data/member-1                        the data of this survivor, and the losses
-  sybline recover /data/member-1 /data/member-4         of several survivors, which one has most
+  sybline recover /data/member-1                        dry run: show the survivor's data and what is lost
+  sybline recover /data/member-1 /data/member-4         find the survivor with the longest log
   sybline recover /data/member-1 --make-sole-voter /data/member-1 --i-accept-data-loss TOKEN
 
-Works on data directories of members that do not run, and changes nothing without --make-sole-voter. While a majority
-can still be started, start it: nothing is lost then. Read docs/operations/README.md first, and copy the directory.
+The members must be stopped. Nothing is changed without --make-sole-voter. If a majority can still be started, start it
+instead: then nothing is lost. Read docs/operations/without-kubernetes.md first, and back up the directory.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Register the command."""
     parser = add_command(
         commands,
         "recover",
-        "start a new cluster from one survivor when a majority is lost for good",
+        "recover from a permanent loss of the quorum",
         description="Show the data of survivors, or make one of them the only member of a new cluster.",
         examples=_EXAMPLES,
     )
@@ -46,13 +46,13 @@ def add_to(commands: Any) -> None:
         "--make-sole-voter",
         type=trim_path,
         metavar="DIR",
-        help="one of them: make its member the only one of a new cluster",
+        help="make the member of this directory the only voter of a new cluster",
     )
     parser.add_argument(
         "--i-accept-data-loss",
         metavar="TOKEN",
         default="",
-        help="printed by the dry run; accepts the losses that it lists",
+        help="token from the dry run; accepts the data loss that it describes",
     )
     parser.set_defaults(run=run)
 
@@ -132,13 +132,13 @@ def _describe(outlook: "Outlook") -> str:
         "If it becomes the only member:",
         f"- what the missing members acknowledged after entry {best.last_index:,} is lost: publishes, "
         "acks, everything. The data here does not show whether there is any.",
-        f"- entries {best.checkpoint_index + 1:,} to {best.last_index:,} count as done, also those that "
+        f"- entries {best.checkpoint_index + 1:,} to {best.last_index:,} count as committed, even those that "
         "were never acknowledged; the entries before them were certainly committed."
         if best.checkpoint_index < best.last_index
         else f"- all entries up to {best.last_index:,} were certainly committed, and stay.",
-        "- the cluster gets a new number: no other old member can ever join again.",
+        "- the cluster gets a new UID: no other old member can ever join again.",
         "",
-        "If the missing members are gone for good, and the directory has been copied:",
+        "If the missing members are permanently lost, and the directory is backed up:",
         f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
         f"--make-sole-voter {best.directory} --i-accept-data-loss {consent_token(best)}",
     ]

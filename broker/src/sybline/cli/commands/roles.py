@@ -14,47 +14,47 @@ examples:
   sybline roles put auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
   sybline users assign ann auditor
 
-ACTION is one of a role document (docs/administration.md); NAME a queue or routing key, `a*` all that begin with a.
+ACTION is an action such as SubmitMessage. NAME is a queue or a routing key; `a*` matches all names that begin with a.
 """
 _SESSION_EXAMPLES: Final = """\
 examples:
-  sybline sessions list shop          its logins, and the messages that each works on
-  sybline sessions end shop           all of them; messages go back to their queues
+  sybline sessions list shop          list the user's sessions and their unacked messages
+  sybline sessions end shop           end them all and requeue their messages
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "roles", "look at and manage roles", _ROLE_EXAMPLES)
-    parser = add_action(actions, _MODULE, "list-roles", "show all roles", name="list")
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="show only names that begin so")
-    parser = add_action(actions, _MODULE, "show-role", "show what a role allows", name="show")
+    """Register the commands."""
+    actions = add_group(commands, "roles", "manage roles", _ROLE_EXAMPLES)
+    parser = add_action(actions, _MODULE, "list-roles", "list roles", name="list")
+    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
+    parser = add_action(actions, _MODULE, "show-role", "show the permissions of a role", name="show")
     parser.add_argument("name", metavar="ROLE")
-    parser = add_action(actions, _MODULE, "put-role", "create a role, or replace what it allows", name="put")
+    parser = add_action(actions, _MODULE, "put-role", "create a role, or replace its permissions", name="put")
     parser.add_argument("name", metavar="ROLE")
     for verdict in ("allow", "deny"):
         parser.add_argument(
             f"--{verdict}",
             action="append",
-            type=_parse_right,
+            type=_parse_permission,
             default=[],
             metavar="ACTION[:NAME]",
-            help="may be repeated",
+            help=f"{verdict} an action, on all names or on NAME; repeatable",
         )
-    parser = add_action(actions, _MODULE, "delete-role", "delete a role that no user has", name="delete")
+    parser = add_action(actions, _MODULE, "delete-role", "delete an unassigned role", name="delete")
     parser.add_argument("name", metavar="ROLE")
 
-    actions = add_group(commands, "sessions", "look at and end logins", _SESSION_EXAMPLES)
-    parser = add_action(actions, _MODULE, "list-sessions", "show logins and what they hold", name="list")
-    parser.add_argument("name", nargs="?", default="", metavar="USER", help="(default: all)")
-    parser = add_action(actions, _MODULE, "end-sessions", "end the logins of a user", name="end")
+    actions = add_group(commands, "sessions", "list and end sessions", _SESSION_EXAMPLES)
+    parser = add_action(actions, _MODULE, "list-sessions", "list sessions and their unacked messages", name="list")
+    parser.add_argument("name", nargs="?", default="", metavar="USER", help="user name (default: all users)")
+    parser = add_action(actions, _MODULE, "end-sessions", "end the sessions of a user", name="end")
     parser.add_argument("name", metavar="USER")
-    parser.add_argument("--id", default="", help="only this one; as list shows it")
+    parser.add_argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it")
     ask_first(parser, "End sessions of user {name}?")
-    add_action(commands, _MODULE, "whoami", "show the user of the login, its roles and rights")
+    add_action(commands, _MODULE, "whoami", "show the current user, its roles and its permissions")
 
 
-def _parse_right(text: str) -> tuple[str, str]:
+def _parse_permission(text: str) -> tuple[str, str]:
     """Parse ACTION[:NAME]. `ACTION:` is what an unset shell variable leaves, and must not mean every name."""
     action, colon, entity = parse_text(text).partition(":")
     if not action or (colon and not entity):

@@ -19,14 +19,14 @@ examples:
   sybline serve --config member-1.yaml --set log.level=debug
   SERVER_PORT=2221 RAFT_NODE_ID=1 SYBLINE_ADMIN_PASSWORD_FILE=password sybline serve
 
-Every key of the file is also a variable: listen.grpc_port is SYBLINE_LISTEN__GRPC_PORT.
-SIGTERM stops the member without an error for its clients; a second one stops it at once. SIGHUP makes it read its file
-and certificates again, which it does by itself every few seconds.
+Every setting is also an environment variable: listen.grpc_port is SYBLINE_LISTEN__GRPC_PORT.
+SIGTERM shuts the member down gracefully; a second one stops it at once. SIGHUP reloads the configuration file and the
+certificates, which the member also checks for changes every few seconds.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Register the command."""
     parser = add_command(
         commands,
         "serve",
@@ -38,7 +38,7 @@ def add_to(commands: Any) -> None:
     parser.add_argument(
         "--stop-with-stdin",
         action="store_true",
-        help="stop, as on SIGTERM, when standard input is closed: never outlive the parent process",
+        help="shut down gracefully when standard input is closed, so as not to outlive the parent process",
     )
     parser.set_defaults(run=run)
 

@@ -1,4 +1,4 @@
-"""The work of `sybline settings …`: a function for each command."""
+"""The implementation of `sybline settings …`, with one function per command."""
 
 from argparse import Namespace
 from collections import Counter
@@ -20,24 +20,24 @@ _SOURCES: Final = {
 
 async def list_settings(client: MemberClient, _: Namespace) -> Shown:
     """Return all settings of the cluster."""
-    answer = await client.call("ListSettings", pb.ListSettingsRequest())
-    return Shown(answer, _show(answer.settings))
+    response = await client.call("ListSettings", pb.ListSettingsRequest())
+    return Shown(response, _show(response.settings))
 
 
 async def set_settings(client: MemberClient, arguments: Namespace) -> Shown:
-    """Set some of them."""
+    """Override settings on all members."""
     for name, count in Counter(name for name, _ in arguments.value).items():
         if count > 1:
             raise NoCredentials(f"{name} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
-    answer = await client.call_until_known("UpdateSettings", request)
-    return Shown(answer, _show(answer.settings))
+    response = await client.call_until_known("UpdateSettings", request)
+    return Shown(response, _show(response.settings))
 
 
 async def reset_settings(client: MemberClient, arguments: Namespace) -> Shown:
-    """Give up values that an administrator set."""
-    answer = await client.call_until_known("UpdateSettings", pb.UpdateSettingsRequest(reset=arguments.name))
-    return Shown(answer, _show(answer.settings))
+    """Remove overrides."""
+    response = await client.call_until_known("UpdateSettings", pb.UpdateSettingsRequest(reset=arguments.name))
+    return Shown(response, _show(response.settings))
 
 
 def _show(settings: Iterable[pb.Setting]) -> str:

@@ -1,4 +1,4 @@
-"""`sybline settings …`: the settings that are the same on all members."""
+"""`sybline settings …`: the parsers of the commands for cluster-wide settings."""
 
 import argparse
 from typing import Any, Final
@@ -11,24 +11,24 @@ from sybline.util.text import trim
 _MODULE: Final = "sybline.cli.commands.setting_commands"
 _EXAMPLES: Final = """\
 examples:
-  sybline settings list                       the values in force, and where they come from
-  sybline settings set queues.lease_s=60      for all members, also if their configuration differs
-  sybline settings reset queues.lease_s       the leader's configuration counts again
+  sybline settings list                       show the effective values and their sources
+  sybline settings set queues.lease_s=60      override the configuration of all members
+  sybline settings reset queues.lease_s       return to the leader's configuration
 
-Settings that each member has for itself are in its configuration: docs/configuration.md
+Per-member settings are in each member's configuration: docs/configuration.md
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the commands to the parser's."""
-    actions = add_group(commands, "settings", "show and change the settings of the cluster", _EXAMPLES)
-    add_action(actions, _MODULE, "list", "show the settings that are the same on all members")
-    parser = add_action(actions, _MODULE, "set", "set settings for all members")
+    """Register the commands."""
+    actions = add_group(commands, "settings", "manage cluster-wide settings", _EXAMPLES)
+    add_action(actions, _MODULE, "list", "list the cluster-wide settings")
+    parser = add_action(actions, _MODULE, "set", "override settings on all members")
     parser.add_argument(
         "value", nargs="+", type=_parse_value, metavar="NAME=VALUE", help="as in a member's configuration"
     )
-    parser = add_action(actions, _MODULE, "reset", "let the leader's configuration count again")
-    parser.add_argument("name", nargs="+", metavar="NAME")
+    parser = add_action(actions, _MODULE, "reset", "remove overrides, so that the leader's configuration applies")
+    parser.add_argument("name", nargs="+", metavar="NAME", help="setting to reset")
 
 
 def _parse_value(text: str) -> tuple[str, str]:

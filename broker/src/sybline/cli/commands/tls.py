@@ -23,39 +23,39 @@ examples:
   TLS_ENABLED=true TLS_CERT_DIR=certificates/member-1 sybline serve --config member-1.yaml
 
 DIR/ca-cert.pem          the CA that clients trust
-DIR/ca-key.pem           signs; members do not need it
+DIR/ca-key.pem           the CA's private key; members do not need it
 DIR/member-N/            ca-cert.pem, cert.pem, key.pem: the member's tls.directory
 DIR/client/              the same for a client, where tls.client_auth is required
 
-Only the owner can read the keys, and only --force replaces them. A second run renews certificates that end within
-30 days or have other names, and keeps the rest. More: docs/tls.md
+Only the owner can read the keys, and only --force replaces them. A second run renews certificates that expire within
+30 days or have other host names, and keeps the rest. More: docs/tls.md
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
-    actions = add_group(commands, "tls", "make certificates")
+    """Register the command."""
+    actions = add_group(commands, "tls", "generate TLS certificates")
     parser = add_command(
         actions,
         "init",
-        "make a CA and certificates for local use",
-        description="Make a CA, and certificates of members and clients, below DIR.",
+        "generate a CA and certificates for local use",
+        description="Generate a CA, and certificates for members and clients, in DIR.",
         examples=_EXAMPLES,
     )
-    parser.add_argument("directory", type=trim_path, metavar="DIR")
+    parser.add_argument("directory", type=trim_path, metavar="DIR", help="output directory")
     parser.add_argument(
         "--hosts",
         type=_parse_hosts,
         default=LOCAL_HOSTS,
         metavar="HOST,…",
-        help=f"names and addresses that members are reached by (default: {LOCAL_HOSTS})",
+        help=f"host names and IP addresses of the members (default: {LOCAL_HOSTS})",
     )
     parser.add_argument(
         "--members",
         type=whole_number(1, limits.MEMBERS_MAX),
         default=3,
         metavar="N",
-        help=f"how many, 1 to {limits.MEMBERS_MAX} (default: 3)",
+        help=f"number of members, 1 to {limits.MEMBERS_MAX} (default: 3)",
     )
     parser.add_argument(
         "--cluster-id",
@@ -69,14 +69,14 @@ def add_to(commands: Any) -> None:
         type=whole_number(1, DAYS_MAX),
         default=365,
         metavar="D",
-        help="how long certificates of members and clients last (default: 365)",
+        help="validity of member and client certificates in days (default: 365)",
     )
-    parser.add_argument("--force", action="store_true", help="replace everything, keys too")
+    parser.add_argument("--force", action="store_true", help="replace all files, including the keys")
     parser.set_defaults(run=run)
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Make the files that are missing or no longer fit, and print which."""
+    """Create the files that are missing or outdated, and list them."""
     from sybline.clock import SystemClock
     from sybline.tls.files import BadMaterial
     from sybline.tls.issuing import IssuePlan, Issuer
@@ -102,7 +102,7 @@ def run(arguments: argparse.Namespace) -> int:
     for path in issuer.written:
         print(f"wrote {path}")
     if issuer.kept:
-        print(f"kept {len(issuer.kept)} files that still fit")
+        print(f"kept {len(issuer.kept)} files that are still valid")
     return 0
 
 

@@ -12,7 +12,7 @@ _SHOWN = ("grpcio", "protobuf", "pysyncobj")
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Register the command."""
     parser = add_command(
         commands, "version", "print the version", description="Print the versions in use, on one line."
     )

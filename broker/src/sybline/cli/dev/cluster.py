@@ -2,7 +2,7 @@
 
 DIR/dev.json         how many members the data belongs to; written when all else is there
 DIR/admin-password   of the first administrator, mode 0600; `--password-file` is a copy
-DIR/cluster-secret   with which members prove to each other that they belong together, mode 0600
+DIR/cluster-secret   with which members authenticate each other, mode 0600
 DIR/tls/             with TLS: a CA and certificates of members and clients
 DIR/member-N/        a member's data
 DIR/member-N.log     its output
@@ -67,7 +67,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
     _check_ports(options)
     try:
         options.directory.mkdir(parents=True, exist_ok=True)
-        is_new = not _facts_path(options).exists()
+        is_new = not _metadata_path(options).exists()
         if not is_new:
             _check_member_count(options)
         load_or_create_password_file(_secret_path(options))
@@ -129,7 +129,7 @@ def _password_path(options: DevOptions) -> Path:
     return options.directory / "admin-password"
 
 
-def _facts_path(options: DevOptions) -> Path:
+def _metadata_path(options: DevOptions) -> Path:
     return options.directory / "dev.json"
 
 
@@ -170,10 +170,10 @@ def warn_of_login(options: DevOptions, environment: Mapping[str, str]) -> Iterat
 
 
 def _chosen_password(environment: Mapping[str, str]) -> str:
-    """Return the administrator's password as a member would take it from the environment; "": it has none.
+    """Return the administrator's password from the environment, or an empty string if it has none.
 
     Raises:
-        DevError: a member would refuse it.
+        DevError: a member would reject the password.
     """
     key = KEYS["admin.password"]
     names = (key.environment_name, "SYBLINE_ADMIN_PASSWORD")
@@ -209,15 +209,15 @@ def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None
 
 
 def _note_member_count(options: DevOptions) -> None:
-    path = _facts_path(options)
+    path = _metadata_path(options)
     unfinished = path.with_suffix(".tmp")
     unfinished.write_text(json.dumps({"members": options.members}) + "\n")
     unfinished.replace(path)
 
 
 def _check_member_count(options: DevOptions) -> None:
-    """Keep data from a cluster of another size: its members would not know each other."""
-    path, members = _facts_path(options), options.members
+    """Reject the data of a cluster of another size, whose members would not know each other."""
+    path, members = _metadata_path(options), options.members
     try:
         found = json.loads(path.read_text())["members"]
     except (ValueError, KeyError, TypeError) as error:

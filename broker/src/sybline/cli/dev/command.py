@@ -14,17 +14,17 @@ MEMBERS_MAX = 7
 _EXAMPLES = """\
 examples:
   sybline dev                                      three members; data in ./dev_data
-  sybline dev --demo                               with a short show that kills the leader
+  sybline dev --demo                               run a failover demo first
   sybline dev --tls                                with certificates from its own CA, in DIR/tls
   sybline dev --members 1 --grpc-port 3221
   sybline dev --output json --password-file pw     for scripts: one line on standard output
 
-Ctrl-C stops all members; a second Ctrl-C at once. The next run finds its data again.
+Ctrl-C shuts all members down, and a second Ctrl-C kills them. The data is kept for the next run.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Register the command."""
     parser = add_command(
         commands,
         "dev",
@@ -37,41 +37,43 @@ def add_to(commands: Any) -> None:
         type=whole_number(1, MEMBERS_MAX),
         default=3,
         metavar="N",
-        help=f"how many, 1 to {MEMBERS_MAX} (default: 3)",
+        help=f"number of members, 1 to {MEMBERS_MAX} (default: 3)",
     )
-    parser.add_argument("--data-dir", type=trim_path, default=Path("dev_data"), metavar="DIR")
+    parser.add_argument(
+        "--data-dir", type=trim_path, default=Path("dev_data"), metavar="DIR", help="data directory (default: dev_data)"
+    )
     for name, default in (("grpc", 2221), ("http", 7878), ("peer", 1111)):
         parser.add_argument(
             f"--{name}-port",
             type=whole_number(1, limits.PORT_MAX),
             default=default,
             metavar="P",
-            help=f"of member 1, the others take the next ones (default: {default})",
+            help=f"{name} port of member 1; the others use the following ports (default: {default})",
         )
     parser.add_argument(
         "--rest-port",
         type=whole_number(1, limits.PORT_MAX),
         metavar="P",
-        help="a port only for REST, likewise (default: none; REST is on the HTTP port in any case)",
+        help="dedicated REST port of member 1 (default: none; the HTTP port always serves REST)",
     )
     parser.add_argument(
         "--console-port",
         type=whole_number(0, limits.PORT_MAX),
         default=8080,
         metavar="P",
-        help="of the web console; if it is in use, any free one (default: %(default)s)",
+        help="port of the web console; if it is in use, a free one is chosen (default: %(default)s)",
     )
     parser.add_argument(
         "--password-file",
         type=trim_path,
         metavar="F",
-        help="with the administrator's password: a new cluster takes it from there, or writes one (default: "
+        help="file with the administrator's password; a new cluster generates it if it is missing (default: "
         "DIR/admin-password)",
     )
-    parser.add_argument("--tls", action="store_true", help="encrypt everything, with certificates made in DIR/tls")
-    parser.add_argument("--output", choices=("text", "json"), default="text")
-    parser.add_argument("--restart", action="store_true", help="start a member again that dies")
-    parser.add_argument("--demo", action="store_true", help="show first that no message is lost when the leader dies")
+    parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
+    parser.add_argument("--output", choices=("text", "json"), default="text", help="output format (default: text)")
+    parser.add_argument("--restart", action="store_true", help="restart members that crash")
+    parser.add_argument("--demo", action="store_true", help="first demonstrate a failover without message loss")
     parser.set_defaults(run=run)
 
 

@@ -1,7 +1,7 @@
-"""A short demo on a running cluster: publish, kill the leader, and find every message again.
+"""A failover demo on a running cluster: publish, kill the leader, and consume every message.
 
-It uses the original API, because each call goes to a chosen member, and an empty answer means an empty queue. It leaves
-one message in the queue, and the next run shows that the message is still there.
+It uses the original API, because each call goes to a chosen member and an empty response means an empty queue. It
+leaves one message in the queue, and the next run shows that the message is still there.
 """
 
 import asyncio
@@ -65,7 +65,7 @@ class _Demo:
     async def begin(self, username: str) -> tuple[int, list[bytes]]:
         """Publish the first messages, and return the leader and the bodies of all."""
         leader = await self._find_leader()
-        self._say(f"demo: logged in as {username}; member {leader} leads")
+        self._say(f"demo: logged in as {username}; member {leader} is the leader")
         queue = mq_pb2.QueueInfo(routingKey=QUEUE, name=QUEUE, size=1000, retryLimit=3, hasDLQueue=True)
         await self._call(leader, "CreateQueue", queue)
         left = await self._consume(leader)
@@ -74,7 +74,7 @@ class _Demo:
         bodies = [f"message {n} of run {run}".encode() for n in range(1, MESSAGES + 2)]
         for body in bodies[:-1]:
             await self._publish(leader, body)
-        self._say(f"demo: published {_count(MESSAGES)}; OK means fsynced on a majority")
+        self._say(f"demo: published {_count(MESSAGES)}; a confirm means fsynced on a majority")
         return leader, bodies
 
     async def lose_leader(self, leader: int, bodies: list[bytes]) -> None:
@@ -89,12 +89,12 @@ class _Demo:
             await self._restart(leader)
         await self._publish(others[0], bodies[-1])
         gap_s = asyncio.get_running_loop().time() - began_s
-        self._say(f"demo: published one more through member {others[0]}, OK {gap_s:.2f} s later")
+        self._say(f"demo: published one more through member {others[0]}, confirmed {gap_s:.2f} s later")
         found = await self._consume(others[-1])
         missing = len(set(bodies) - set(found))
         if missing:
             raise DemoFailed(f"{_count(missing)} of {len(bodies)} not found again")
-        self._say(f"demo: member {others[-1]} delivered all {len(bodies)}, settled; nothing is lost")
+        self._say(f"demo: member {others[-1]} delivered all {len(bodies)}, acked; nothing is lost")
         if has_majority:
             await self._restart(leader)
         await self._publish(leader, b"left waiting for the next run")
@@ -111,20 +111,20 @@ class _Demo:
         Raises:
             DemoRefused: there are some.
         """
-        answer = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
-        members = {member.id for member in answer.membership.configuration.members}
+        response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
+        members = {member.id for member in response.membership.configuration.members}
         if others := members - self._fleet.members.keys():
             raise DemoRefused(f"the cluster has members that were not started here: {sorted(others)}")
-        leader: int = answer.membership.leader
+        leader: int = response.membership.leader
         return leader
 
     async def _publish(self, member: int, body: bytes) -> None:
-        """Publish under one idempotency key, so that a repeated attempt does not store the message twice."""
+        """Publish under one idempotency key, so that a retry does not store the message twice."""
         message = mq_pb2.MessageInfo(routingKey=QUEUE, data=body)
         await self._call(member, "SubmitMessage", message, (IDEMPOTENCY_KEY, secrets.token_hex(16)))
 
     async def _consume(self, member: int) -> list[bytes]:
-        """Fetch and settle until nothing is ready; return the bodies."""
+        """Fetch and ack until nothing is ready; return the bodies."""
         bodies: list[bytes] = []
         request = mq_pb2.RequestMessageData(queueName=QUEUE, amount=100)
         while messages := (await self._call(member, "GetMessages", request, REPEATED)).messages:

@@ -1,7 +1,7 @@
-"""Members as child processes: start, wait until they serve, watch, stop.
+"""Runs members as child processes: starts them, waits until they are ready, monitors and stops them.
 
-A child reads the end of its standard input as "stop", so members never outlive this process, even when it is killed.
-The output of a child is appended to its log file. This module knows processes, not settings or messages.
+Each child shuts down when its standard input closes, so members never outlive this process, even if it is killed. A
+child's output is appended to its log file. This module knows nothing about settings or messages.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ class MemberPlan:
     rest_address: str
     log_path: Path
     environment: Mapping[str, str]
-    ca_path: Path | None = None  # of the CA to trust; None: plain text
+    ca_path: Path | None = None  # of the CA to trust; None without TLS
 
     @property
     def http_url(self) -> str:
@@ -87,7 +87,7 @@ class RunningMember:
         return asyncio.get_running_loop().time() - self._started_s
 
     async def start(self) -> None:
-        """Start the process, without waiting until it serves."""
+        """Start the process, without waiting until it is ready."""
         self.is_expected_to_end = False
         self._started_s = asyncio.get_running_loop().time()
         with self.plan.log_path.open("ab") as log:
@@ -116,7 +116,7 @@ class RunningMember:
         return status
 
     async def why_not_ready(self) -> str:
-        """Return why the member does not serve; "": it serves."""
+        """Return why the member is not ready, or an empty string if it is."""
         url = f"{self.plan.http_url}/readyz"
         return await asyncio.to_thread(_why_not_ready, url, self.plan.ca_path)
 
@@ -125,16 +125,16 @@ class RunningMember:
         name = f"member {self.plan.id} (pid {self.pid})"
         if status < 0:
             return f"{name} was killed by {signal.Signals(-status).name}"
-        return f"{name} ended with status {status}{self.last_words()}"
+        return f"{name} ended with status {status}{self.describe_last_output()}"
 
-    def last_words(self) -> str:
-        """Return the last line of output as the end of a sentence; "": there is none."""
+    def describe_last_output(self) -> str:
+        """Return the last line of output as a suffix for an error message, or an empty string."""
         last = _read_last_line(self.plan.log_path)
-        return f"; it said: {last}" if last else ""
+        return f"; last output: {last}" if last else ""
 
 
 class Fleet:
-    """The members of one cluster. A member that ends unexpectedly is reported; with `restarts` it is started again."""
+    """The members of one cluster. An unexpected exit is reported, and with `restarts` the member is restarted."""
 
     def __init__(self, plans: Sequence[MemberPlan], *, report: Callable[[str], None]) -> None:
         self.members = {plan.id: RunningMember(plan) for plan in plans}
@@ -149,7 +149,7 @@ class Fleet:
             self._watches[member] = asyncio.create_task(self._watch(self.members[member]))
 
     async def wait_ready(self, *ids: int, deadline_s: float = READY_S) -> None:
-        """Wait until the named members serve, by default all. A member that the cluster has removed is stopped instead.
+        """Wait until the named members are ready, by default all. A member that the cluster has removed is stopped instead.
 
         Raises:
             MemberEnded: one of them ended.
@@ -163,7 +163,7 @@ class Fleet:
         except TimeoutError:
             raise TimeoutError(
                 f"member {member.plan.id} is not ready after {deadline_s:g} s, "
-                f"see {member.plan.log_path}{member.last_words()}"
+                f"see {member.plan.log_path}{member.describe_last_output()}"
             ) from None
 
     async def wait_none_left(self) -> None:
@@ -227,16 +227,16 @@ class Fleet:
 
 
 def _why_not_ready(url: str, ca_path: Path | None) -> str:
-    """Return the reason that a member gives while it does not serve; "": it serves."""
+    """Probe a readiness URL. Return the reason why the member is not ready, or an empty string if it is."""
     trust = None if ca_path is None else ssl.create_default_context(cafile=ca_path)
     no_proxy = urllib.request.ProxyHandler({})  # the member is on this machine
     opener = urllib.request.build_opener(no_proxy, urllib.request.HTTPSHandler(context=trust))
     try:
         with opener.open(url, timeout=2):
             return ""
-    except urllib.error.HTTPError as refusal:
-        with refusal:
-            return refusal.read(TAIL_BYTES).decode(errors="replace") or refusal.reason
+    except urllib.error.HTTPError as response:
+        with response:
+            return response.read(TAIL_BYTES).decode(errors="replace") or response.reason
     except OSError as error:
         return str(error) or type(error).__name__
 

@@ -22,11 +22,11 @@ def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo:
         plans = plan_cluster(options, os.environ)
     except DevError as error:
         for line in str(error).splitlines():
-            _complain(line)
+            _print_error(line)
         return 1
     for warning in warn_of_login(options, os.environ):
-        _complain(warning)
-    fleet = Fleet(plans, report=_complain)
+        _print_error(warning)
+    fleet = Fleet(plans, report=_print_error)
     session = _Run(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
     return asyncio.run(session.run())
 
@@ -50,7 +50,7 @@ async def main():
 asyncio.run(main())"""
 
 
-def _complain(line: str) -> None:
+def _print_error(line: str) -> None:
     print(f"sybline dev: {line}", file=sys.stderr, flush=True)
 
 
@@ -65,7 +65,7 @@ class _Run:
         self._restart = restart
         self._with_demo = with_demo
         self._stop = asyncio.Event()
-        self._is_impatient = False
+        self._is_forced = False
 
     async def run(self) -> int:
         """Serve until a signal comes or no member is left, then stop every member."""
@@ -78,18 +78,18 @@ class _Run:
             task.cancel()
         await asyncio.wait({serving, stopping})
         await self._fleet.stop()
-        if self._is_impatient:
+        if self._is_forced:
             return INTERRUPTED_STATUS
         return 0 if serving.cancelled() else serving.result()
 
     def _interrupt(self) -> None:
         if self._stop.is_set():
-            self._is_impatient = True
+            self._is_forced = True
             self._fleet.kill_all()
         else:
             self._stop.set()
             if not self._as_json:
-                _complain("stopping; once more Ctrl-C stops at once")
+                _print_error("stopping; press Ctrl-C again to kill the members")
 
     async def _serve(self) -> int:
         """Start the members and print their addresses. Return an exit status only if no member is left."""
@@ -103,25 +103,25 @@ class _Run:
             if self._with_demo:
                 await self._show()
         except (MemberEnded, TimeoutError, DemoFailed) as error:
-            _complain(str(error))
+            _print_error(str(error))
             return 1
         except OSError as error:
-            _complain(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+            _print_error(f"{error.filename}: {error.strerror}" if error.filename else str(error))
             return 1
         addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
         async with console_beside(addresses, self._ca_path(), self._console_port) as console:
             print(self._as_json_line(console) if self._as_json else self._as_text(console), flush=True)
             await self._fleet.wait_none_left()
-        _complain("no member is left")
+        _print_error("no member is left")
         return 1
 
     async def _show(self) -> None:
-        """Run the demo. The cluster also serves if it refuses the demo, because its user has changed something."""
+        """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
         password = self._password_file.read_text().strip()
         try:
             await show(self._fleet, ADMIN, password, say=self._say)
         except DemoRefused as error:
-            _complain(f"no demo: {error}")
+            _print_error(f"no demo: {error}")
 
     def _say(self, line: str) -> None:
         print(line, file=sys.stderr if self._as_json else sys.stdout, flush=True)

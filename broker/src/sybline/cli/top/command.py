@@ -14,23 +14,27 @@ from sybline.client.access import Access
 _EVERY_S: Final = 2.0
 _EXAMPLES: Final = """\
 examples:
-  sybline top                       queues with trouble first, then the fullest; q or Ctrl-C ends it
-  sybline top orders                only queues whose names begin so
-  sybline top --server orders-0 --server orders-1      goes on with the other member when one dies
+  sybline top                       queues with problems first, then the longest; q or Ctrl-C quits
+  sybline top orders                only queues with this prefix
+  sybline top --server orders-0 --server orders-1      fail over between two members
   sybline top | cat                 one table of all queues, as text
 
-IN/S and OUT/S are messages that entered the queue, and that were acknowledged. DEAD is what waits in its dead-letter
-queue. TROUBLE says why a queue needs attention; `sybline queues show NAME` has the figures and the consumers.
-Members are shown to users that may manage the cluster.
+IN/S and OUT/S are the publish and ack rates. LEASED counts unacked messages, and DEAD the messages in the dead-letter
+queue. TROUBLE says why a queue needs attention; `sybline queues show NAME` has the details and the consumers.
+Members are shown to users with the permission to manage the cluster.
 """
 
 
 def add_to(commands: Any) -> None:
-    """Add the command to the parser's."""
-    parser = add_command(commands, "top", "show queues and members live", examples=_EXAMPLES)
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="show only queues that begin so")
+    """Register the command."""
+    parser = add_command(commands, "top", "monitor queues and members", examples=_EXAMPLES)
+    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="show only queues with this prefix")
     parser.add_argument(
-        "--every", type=seconds, default=_EVERY_S, metavar="S", help="seconds between two looks (default: %(default)g)"
+        "--every",
+        type=seconds,
+        default=_EVERY_S,
+        metavar="S",
+        help="refresh interval in seconds (default: %(default)g)",
     )
     add_connection_arguments(parser, has_several_servers=True)
     parser.set_defaults(run=run)

@@ -1,4 +1,4 @@
-"""The figures that `sybline top` shows. Rates are the difference between two answers of the cluster."""
+"""The statistics that `sybline top` shows. Rates are computed from the difference between two polls."""
 
 import asyncio
 from collections.abc import Sequence
@@ -10,34 +10,34 @@ from sybline.cli.member_client import CommandFailed, SessionKeeper
 from sybline.cli.tables import show_span, show_table
 from sybline.client.access import Access
 from sybline.client.connection import NO_SESSION, Connection
-from sybline.client.errors import BrokerError, LoginRefused, Unavailable
+from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, History
 from sybline.console.troubles import TroubleKind, count_messages, severity
 from sybline.v1 import admin_pb2, queues_pb2
 
-_CALL_S: Final = 3.0  # news that take longer come from another member
-_PATIENCE_S: Final = 1.0  # then the screen says that no member answers, and the next look asks again
+_CALL_S: Final = 3.0  # after this timeout, another member is asked
+_RETRY_S: Final = 1.0  # then the screen says that no member responds, and the next poll tries again
 QUEUE_COLUMNS: Final = ("QUEUE", "READY", "LEASED", "IN/S", "OUT/S", "OLDEST", "DEAD", "TROUBLE")
 MEMBER_COLUMNS: Final = ("MEMBER", "ROLE", "LAG", "STATE")
 Rows = Sequence[tuple[str, ...]]
 
 
 class ClusterFigures(NamedTuple):
-    """One look at the cluster."""
+    """The result of one poll of the cluster."""
 
     headline: str
     queues: Rows  # as QUEUE_COLUMNS; those with trouble first, then the fullest
-    members: Rows  # as MEMBER_COLUMNS; empty: the user may not see them
+    members: Rows  # as MEMBER_COLUMNS; empty if the user lacks the permission
 
 
 class Watcher:
-    """Looks at the cluster again and again, on any member that answers, with a new login where one has ended."""
+    """Polls the cluster through any member that responds, and logs in again when its session expires."""
 
     def __init__(self, access: Access, prefix: str) -> None:
-        """`prefix`: of the names of queues to look at."""
+        """Watch the queues whose names begin with `prefix`."""
         self._connection = Connection(
-            access.for_administration(), patience_s=_PATIENCE_S, call_s=_CALL_S, is_in_order=True
+            access.for_administration(), patience_s=_RETRY_S, call_s=_CALL_S, is_in_order=True
         )
         self._keeper = SessionKeeper(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
@@ -45,12 +45,12 @@ class Watcher:
         self._history = History()
         self._may_see_members = True
 
-    async def look(self) -> ClusterFigures:
-        """Return the figures of now.
+    async def poll(self) -> ClusterFigures:
+        """Return the current statistics.
 
         Raises:
-            Unavailable: no member answers, or none leads; a later look may succeed.
-            CommandFailed: no later look will.
+            UnavailableError: no member responds, or there is no leader. A later poll may succeed.
+            CommandFailed: the error is permanent.
         """
         with suppress(BrokerError):  # the calls below report the error
             await self._keeper.renew()
@@ -61,7 +61,7 @@ class Watcher:
             )
             queues = listed.queues
             membership = await self._list_members()
-        except Unavailable:
+        except UnavailableError:
             raise
         except BrokerError as error:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
@@ -71,7 +71,7 @@ class Watcher:
         if troubled := sum(row[-1] != "-" for row in rows):
             headline += f", {troubled:,} with trouble"
         if membership.leader:
-            headline += f", member {membership.leader} leads"
+            headline += f", leader {membership.leader}"
         return ClusterFigures(headline, rows, _member_rows(membership))
 
     async def close(self) -> None:
@@ -79,16 +79,16 @@ class Watcher:
         await self._connection.close()
 
     async def _list_members(self) -> admin_pb2.Membership:
-        """Return the leader's view of the members; an empty one if the user has no right to it."""
+        """Return the leader's view of the members, or an empty one if the user lacks the permission."""
         if self._may_see_members:
             try:
-                answer = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
-            except LoginRefused as error:
+                response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
+            except AccessError as error:
                 if error.reason == NO_SESSION:
                     raise
                 self._may_see_members = False
             else:
-                membership: admin_pb2.Membership = answer.membership
+                membership: admin_pb2.Membership = response.membership
                 return membership
         return admin_pb2.Membership()
 
@@ -131,16 +131,16 @@ def _member_rows(membership: admin_pb2.Membership) -> Rows:
 
 
 async def print_once(watcher: Watcher) -> None:
-    """Print one table of everything, for a pipe or a file. It takes two looks to know the rates.
+    """Print all tables once, for a pipe or a file. It polls twice to compute the rates.
 
     Raises:
-        CommandFailed: the cluster cannot be seen.
+        CommandFailed: a poll failed.
     """
     try:
-        await watcher.look()
+        await watcher.poll()
         await asyncio.sleep(EVERY_S)
-        figures = await watcher.look()
-    except Unavailable as error:
+        figures = await watcher.poll()
+    except UnavailableError as error:
         raise CommandFailed(str(error)) from error
     finally:
         await watcher.close()

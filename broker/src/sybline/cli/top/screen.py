@@ -18,7 +18,7 @@ from rich.text import Text
 
 from sybline.cli.stopping import finish
 from sybline.cli.top.figures import MEMBER_COLUMNS, QUEUE_COLUMNS, ClusterFigures, Rows, Watcher
-from sybline.client.errors import Unavailable
+from sybline.client.errors import UnavailableError
 from sybline.util.text import escape_controls
 
 _KEYS: Final = 64  # bytes that are read at a time
@@ -30,24 +30,24 @@ _LEAST_NEEDED: Final = ("OLDEST", "LEASED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/
 
 
 class Screen:
-    """The last figures, and the error since then."""
+    """The latest statistics, and the error of the latest poll if it failed."""
 
     def __init__(self) -> None:
         self.figures: ClusterFigures | None = None
-        self.trouble = ""
+        self.error = ""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Lay it out for the present size of the terminal."""
         width, height = options.max_width, options.height or console.height
-        if self.trouble:
-            yield Text(escape_controls(self.trouble), style="bold red", no_wrap=True, overflow="ellipsis")
+        if self.error:
+            yield Text(escape_controls(self.error), style="bold red", no_wrap=True, overflow="ellipsis")
         if self.figures is None:
-            if not self.trouble:
-                yield Text("looking …")
+            if not self.error:
+                yield Text("connecting …")
             return
-        yield Text(f"{self.figures.headline}   q ends", style="bold", no_wrap=True, overflow="ellipsis")
+        yield Text(f"{self.figures.headline}   q quits", style="bold", no_wrap=True, overflow="ellipsis")
         members = self.figures.members
-        taken = 1 + bool(self.trouble) + (len(members) + 2 if members else 0)  # lines of the rest
+        taken = 1 + bool(self.error) + (len(members) + 2 if members else 0)  # lines of the rest
         room = max(1, height - taken - 3)  # beside an empty line, the header, and how many queues are not shown
         queues = self.figures.queues
         yield Text()
@@ -86,40 +86,40 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
 
 
 async def show_live(watcher: Watcher, every_s: float) -> None:
-    """Show the figures until the user presses `q`.
+    """Show the statistics until the user presses `q`.
 
     Raises:
-        CommandFailed: the cluster cannot be seen, and will not be.
+        CommandFailed: a poll failed with a permanent error.
     """
     screen, ended = Screen(), asyncio.Event()
     try:
         with _reading_keys(ended.set), Live(screen, screen=True, auto_refresh=False) as live:
             asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, live.refresh)
-            looking = asyncio.ensure_future(_keep_looking(watcher, every_s, screen, live))
+            polling = asyncio.ensure_future(_keep_polling(watcher, every_s, screen, live))
             ending = asyncio.ensure_future(ended.wait())
             try:
-                await asyncio.wait({looking, ending}, return_when=asyncio.FIRST_COMPLETED)
-                if looking.done():
-                    looking.result()
+                await asyncio.wait({polling, ending}, return_when=asyncio.FIRST_COMPLETED)
+                if polling.done():
+                    polling.result()
             finally:
-                looking.cancel()
+                polling.cancel()
                 ending.cancel()
-                await asyncio.gather(looking, ending, return_exceptions=True)
+                await asyncio.gather(polling, ending, return_exceptions=True)
     finally:
         await finish(watcher.close())
 
 
-async def _keep_looking(watcher: Watcher, every_s: float, screen: Screen, live: Live) -> None:
+async def _keep_polling(watcher: Watcher, every_s: float, screen: Screen, live: Live) -> None:
     clock = asyncio.get_running_loop().time
     seen_s = clock()
     while True:
         live.refresh()
         try:
-            screen.figures = await watcher.look()
-        except Unavailable as error:
-            screen.trouble = f"no news for {clock() - seen_s:.0f} s: {error}"
+            screen.figures = await watcher.poll()
+        except UnavailableError as error:
+            screen.error = f"no update for {clock() - seen_s:.0f} s: {error}"
         else:
-            screen.trouble, seen_s = "", clock()
+            screen.error, seen_s = "", clock()
         live.refresh()
         await asyncio.sleep(every_s)
 
