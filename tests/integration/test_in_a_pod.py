@@ -112,7 +112,7 @@ def pod(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pod]:
 
 async def test_commands_find_the_member_of_their_pod_and_log_in(pod: Pod) -> None:
     def is_served() -> bool:
-        return "leads" in pod.exec("members", "list").stdout
+        return "Leader" in pod.exec("members", "list").stdout
 
     await wait_for(is_served, what="the list of members as typed")
     published = pod.exec("publish", "--create", "orders", "one")

@@ -149,7 +149,7 @@ class Fleet:
             self._watches[member] = asyncio.create_task(self._watch(self.members[member]))
 
     async def wait_ready(self, *ids: int, deadline_s: float = READY_S) -> None:
-        """Wait until the named members are ready, by default all. A member that the cluster has removed is stopped instead.
+        """Wait until the named members, by default all, are ready. A member that was removed is stopped instead.
 
         Raises:
             MemberEnded: one of them ended.
