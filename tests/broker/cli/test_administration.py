@@ -148,7 +148,7 @@ async def test_adding_a_user_that_exists_changes_nothing(typed: Typed, tmp_path:
     assert (await typed(f"{add} orders"))[0] == 0
     assert await typed(f"{add} secrets") == (
         1,
-        "sybline: user shop exists; `sybline users allow` adds to what it may do",
+        "sybline: user shop exists; `sybline users allow` adds permissions",
     )
     assert (await typed("users may shop SubmitMessage secrets"))[0] == 1
 

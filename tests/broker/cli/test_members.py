@@ -91,8 +91,8 @@ async def test_list_is_a_table(api: Api, run: Run, capsys: pytest.CaptureFixture
     assert [line.split() for line in table] == [
         ["ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE"],
         ["1", "m1", "host-1:1111", "voter", "0", "-", "Leader"],
-        ["2", "m2", "host-2:1111", "voter", "12,345", "0.1", "s", "ago", "catching", "up"],
-        ["3", "m3", "host-3:1111", "voter", "0", "-", "not", "connected"],
+        ["2", "m2", "host-2:1111", "voter", "12,345", "0.1", "s", "ago", "Catching", "up"],
+        ["3", "m3", "host-3:1111", "voter", "0", "-", "Disconnected"],
         [str(JOINER), "-", NEW, "learner", "0", "0.1", "s", "ago", "Follower"],
     ]
 
@@ -159,11 +159,11 @@ async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys:
     assert await run("status") == 0
     shown = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
     assert shown["member"] == "1 (m1), voter, leader"
-    assert shown["serves"] == "yes"
-    assert shown["publishes"] == "taken"
+    assert shown["ready"] == "yes"
+    assert shown["publishes"] == "accepted"
     assert shown["disk"] == "5.0 GiB free"
     assert shown["certificates"] == "for clients expires in 3 d, renew it"
-    assert shown["log"].endswith("3.0 MiB, of these 1.0 MiB waiting messages")
+    assert shown["log"].endswith("3.0 MiB, of these 1.0 MiB queued messages")
 
 
 async def test_may_stop_answers_with_text_and_status(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:

@@ -58,7 +58,7 @@ async def test_a_pipe_gets_one_table_with_queues_and_members(api: Api) -> None:
     rows = [line.split() for line in out.decode().splitlines()]
     assert (rows[3][0], rows[3][-3:]) == ("webhooks", ["full,", "old", "unacked"]), "the most severe trouble is first"
     assert rows[4][:5] == ["orders", "2", "0", "0.0", "0.0"]
-    assert ["member", "1", "(m1)", "voter", "0", "leads"] in rows
+    assert ["member", "1", "(m1)", "voter", "0", "Leader"] in rows
 
 
 @pytest.mark.parametrize("ending", ["q", "Ctrl-C"])
