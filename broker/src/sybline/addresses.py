@@ -1,4 +1,4 @@
-"""Network addresses as people write them: shape only, nothing is resolved. Pure."""
+"""Parses and formats network addresses. Nothing is resolved."""
 
 import re
 from ipaddress import AddressValueError, IPv6Address
@@ -7,18 +7,18 @@ from typing import Final
 from sybline import limits
 from sybline.util.text import trim
 
-CLIENT_PORT: Final = 2221  # of a member, unless its settings say otherwise
+CLIENT_PORT: Final = 2221  # The default gRPC port of a member.
 _HOST: Final = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?")
 _PORT_TEXT: Final = re.compile(r"[0-9]{1,5}")
 _ALL_ADDRESSES: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104  compared with, never bound
-_GRPC_SCHEMES: Final = ("dns:", "ipv4:", "ipv6:")  # of targets that gRPC reads itself
+_GRPC_SCHEMES: Final = ("dns:", "ipv4:", "ipv6:")  # gRPC parses targets with these schemes itself.
 
 
 def split_address(address: str) -> tuple[str, int | None]:
-    """Return host and port of `host[:port]`; an IPv6 host stands in brackets and keeps them.
+    """Return the host and port of `host[:port]`. An IPv6 host keeps its brackets.
 
     Raises:
-        ValueError: it has another shape.
+        ValueError: the address is malformed.
     """
     if address.startswith("["):
         inner, closed, rest = address[1:].partition("]")
@@ -37,10 +37,10 @@ def split_address(address: str) -> tuple[str, int | None]:
 
 
 def parse_member_address(text: str) -> str:
-    """Return the address of a member, as a client was given it, with a port: without one, gRPC takes that of HTTPS.
+    """Return a member's address with an explicit port, because gRPC would default to 443.
 
     Raises:
-        ValueError: it is no address.
+        ValueError: the address is malformed.
     """
     address = trim(text)
     try:

@@ -1,7 +1,7 @@
-"""Builds one member, starts it and stops it in the right order (C-6, C-7): the composition root.
+"""The composition root: builds one member, and starts and stops it in the right order (C-6, C-7).
 
-Owns how the parts are wired, the order of start and stop, and the signals. Every part is built here once and passed on
-through constructors. No other module knows all parts.
+It owns the wiring, the startup and shutdown order, and the signal handlers. Every component is built here once and
+passed on through constructors.
 """
 
 import asyncio
@@ -59,9 +59,9 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger(__name__)
 
-BOOTSTRAP_POLL_S = 0.05  # how often a member looks whether the first administrator is there
-HEALTH_POLL_S = 0.5  # how often a member looks whether it still serves
-INTERRUPTED_EXIT_CODE = 143  # a second SIGTERM: as safe as a crash
+BOOTSTRAP_POLL_S = 0.05  # The interval for polling whether the initial administrator exists.
+HEALTH_POLL_S = 0.5  # The interval for polling readiness.
+INTERRUPTED_EXIT_CODE = 143  # The exit code after a second SIGTERM, which is as safe as a crash.
 
 
 class StartError(Exception):
@@ -69,7 +69,7 @@ class StartError(Exception):
 
 
 class MemberProcess:
-    """The process of one member: its log, its listeners, and whether it serves. The HTTP listener reads its health."""
+    """The process of one member: its log, its listeners and its readiness, which the HTTP listener reports."""
 
     def __init__(self, loaded: Loaded) -> None:
         """Build the parts. This reads the certificates and the definitions file.
@@ -81,7 +81,7 @@ class MemberProcess:
         # The settings as of the start. Settings that may change while the member runs are read from `_live`.
         self._settings = settings = loaded.settings
         self._live = LiveSettings(loaded, on_change=self._settings_changed)
-        self._tasks: list[asyncio.Task[None]] = []  # until the member stops
+        self._tasks: list[asyncio.Task[None]] = []  # They run until the member stops.
         self._logging_losses: asyncio.Task[None] | None = None
         self._clock = SystemClock()
         self._metrics = Metrics(clock=self._clock)
@@ -138,11 +138,11 @@ class MemberProcess:
 
     # --- health ---
     def live(self) -> str:
-        """Return "", because a process that can answer is alive. A broken member has ended its process (C-8)."""
+        """Return "", because a process that responds is alive. A broken member exits (C-8)."""
         return ""
 
     def ready(self) -> str:
-        """Return why clients should not call this member now; "": it serves (C-7)."""
+        """Return why this member is not ready for clients, or "" if it is ready (C-7)."""
         if self._is_draining:
             return "shutting down"
         if not self._is_started:
@@ -168,15 +168,15 @@ class MemberProcess:
 
     # --- start ---
     async def start(self) -> None:
-        """Open the log and the listeners. From now on the member takes calls; it answers them when there is a leader.
+        """Open the log and the listeners. The member then accepts calls, and responds once there is a leader.
 
         Raises:
             CorruptData, DirectoryInUse: the data directory cannot be used.
-            OSError: the disk fails, or an address cannot be listened on.
+            OSError: the disk fails, or an address cannot be bound.
         """
         if self._tls is not None:
             self._tls.start(end_process)
-        # Before the listeners open, because the order may change the member's data.
+        # Recovery may change the member's data, so it runs before the listeners open.
         await asyncio.to_thread(_carry_out_recovery_order, self._settings)
         async with contextlib.AsyncExitStack() as undo:
             await self._http.start()
@@ -188,7 +188,7 @@ class MemberProcess:
             await self._member.start()
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
-                await self._redis.store.look()  # before the status of this member can be asked
+                await self._redis.store.look()  # Check Redis before anyone can request this member's status.
                 self._tasks.append(supervise(self._redis.follow_files(), name="files for Redis", die=end_process))
             await self._api.start()
             undo.pop_all()
@@ -197,11 +197,11 @@ class MemberProcess:
         log.info("member_started", member=self._member.status().member)
 
     async def become_ready(self) -> None:
-        """Wait until this member serves. The leader of a new cluster creates the first administrator (U-1).
+        """Wait until this member is ready. The leader of a new cluster creates the initial administrator (U-1).
 
         Raises:
-            StartError: the pepper (SALT) differs from the one that the stored passwords were made with.
-            OSError: the first password cannot be written to its file.
+            StartError: the pepper (SALT) differs from the one used for the stored passwords.
+            OSError: the generated password cannot be written to its file.
         """
         while reason := self.ready():
             self._unreadiness.note(reason)
@@ -222,7 +222,7 @@ class MemberProcess:
         await self._administrator.compare()
 
     async def _tell_health(self) -> None:
-        """Report readiness to gRPC's health checks, except for a change of leader, which calls outlast (C-2)."""
+        """Report readiness to the gRPC health service, ignoring a leader change that calls can wait out (C-2)."""
         now_s, told = self._clock.monotonic_s, False
         ready_s = now_s()
         while True:
@@ -245,7 +245,7 @@ class MemberProcess:
 
     # --- files ---
     def read_again(self) -> None:
-        """Check the settings and certificates now, before the next regular check. The log lists every change."""
+        """Reload the settings and certificates now, ahead of the next regular check. Every change is logged."""
         log.info("reading_again", settings=self._live.has_file, certificates=self._tls is not None)
         self._live.check_now()
         if self._tls is not None:
@@ -255,7 +255,7 @@ class MemberProcess:
 
     # --- stop ---
     async def stop(self) -> None:
-        """Shut down so that no client notices more than a moved connection (C-6)."""
+        """Shut down gracefully, so that clients notice only a reconnect (C-6)."""
         for task in self._tasks:
             task.cancel()
         self._is_draining = True
@@ -279,7 +279,7 @@ class MemberProcess:
         await self._member.stop()
         if self._logging_losses is not None:
             self._logging_losses.cancel()
-            # In a cluster of one member, no other member would write the last ones.
+            # In a single-member cluster, no other member would log the last losses.
             write_losses(self._member.machine.take_losses())
         await asyncio.gather(*(each.stop() for each in (self._http, self._rest_listener) if each is not None))
         if self._tls is not None:
@@ -291,11 +291,11 @@ class MemberProcess:
 
     # --- parts ---
     def _build_stored_sessions(self) -> "StoredSessions | None":
-        """Return the sessions in Redis; None: all are in the log."""
+        """Return the Redis-backed sessions, or None if sessions are stored in the log."""
         settings = self._settings
         if settings.sessions.store != "redis":
             return None
-        from sybline.api.stored_sessions import StoredSessions  # only with Redis, because its client takes memory
+        from sybline.api.stored_sessions import StoredSessions  # Imported lazily to save memory.
         from sybline.config.redis_options import FollowedStore
 
         self._redis = redis = FollowedStore(settings)
@@ -340,7 +340,7 @@ class MemberProcess:
             has_shared_address=lambda: self._live.in_force.grpc.shared_address,
             stored_sessions=self._stored_sessions,
             body_bytes_max=settings.limits.body_bytes_max,
-            # At most the largest `limits.body_bytes_max` that this machine allows, because memory has to bear it.
+            # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(
                 limits.REFUSED_REQUEST_BYTES_MAX,
                 memory_and_disk_marks(settings.limits).memory_high_bytes // limits.MEMORY_PER_BODY_MIN,
@@ -420,16 +420,16 @@ class MemberProcess:
         return self._member.status().role == "leader"
 
     def _settings_changed(self, settings: Settings) -> None:
-        """Pass new settings on to the parts that keep a copy."""
+        """Pass new settings to the components that keep a copy."""
         set_level(settings.log.level)
         self._member.judge_by(memory_and_disk_marks(settings.limits))
 
 
 async def run(loaded: Loaded) -> int:
-    """Run a member until SIGTERM or SIGINT and return the process's exit status. SIGHUP makes it read its files again.
+    """Run a member until SIGTERM or SIGINT, and return the exit status. SIGHUP reloads its files.
 
     Raises:
-        StartError: it cannot start, or must not go on with these settings.
+        StartError: it cannot start, or must not continue with these settings.
     """
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -472,7 +472,7 @@ def _count_rest_ports(settings: Settings) -> int:
 
 
 def _fit_rest_connections(settings: Settings) -> int:
-    """Return how many REST connections each port takes. They must leave open files for storage, peers and gRPC."""
+    """Return the connection limit of each REST port, leaving open files for storage, peers and gRPC."""
     ports, wanted = _count_rest_ports(settings), settings.rest.max_connections
     if not ports:
         return 0

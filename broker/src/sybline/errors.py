@@ -22,11 +22,12 @@ This module does not import gRPC: `api` maps the names to codes.
 from typing import ClassVar, Final
 
 DISK_ADVICE: Final = "Check the disk and its file system, then start this member again."
-REMOVED: Final = "this member was removed from the cluster"  # also how `/readyz` begins then
+# The `/readyz` response of a removed member starts with this.
+REMOVED: Final = "this member was removed from the cluster"
 
 
 class SyblineError(Exception):
-    """Base of the errors that a caller gets as an answer."""
+    """The base of the errors that are returned to a caller."""
 
     status: ClassVar[str] = "INTERNAL"
     retry_safe: ClassVar[bool] = False
@@ -44,11 +45,11 @@ class NoLeader(NotApplied):
 
 
 class Behind(NotApplied):
-    """A leader answered, but this member did not catch up with it in time."""
+    """The leader responded, but this member did not catch up with it in time."""
 
 
 class Overloaded(NotApplied):
-    """A named bound is reached (Z-6)."""
+    """A named limit is reached (Z-6)."""
 
     def __init__(self, limit: str, *, retry_after_s: float = 1.0) -> None:
         super().__init__(f"{limit} is reached, retry in {retry_after_s:g} s")
@@ -63,7 +64,7 @@ class HashingOverloaded(Overloaded):
 
 
 class DiskFull(Overloaded):
-    """The log of the leader has no room on its disk, not even for commands of consumers (Z-5)."""
+    """The leader's disk has no room for the log, not even for consumer commands (Z-5)."""
 
     status = "RESOURCE_EXHAUSTED"
 
@@ -73,7 +74,7 @@ class DiskFull(Overloaded):
 
 
 class UnknownToLeader(Overloaded):
-    """The leader is of an earlier version, which does not know the command."""
+    """The leader runs an earlier version that does not know the command."""
 
     def __init__(self, member: int) -> None:
         super().__init__(f"what the version of member {member} knows", retry_after_s=10.0)
@@ -98,7 +99,7 @@ class Unreachable(NotApplied):
 
 
 class OutcomeUnknown(SyblineError):
-    """The command may have been applied; repeat it only under the same request or idempotency key."""
+    """The command may have been applied. Retry it only with the same request id or idempotency key."""
 
     status = "UNKNOWN"
 
@@ -110,7 +111,7 @@ class DeadlinePassed(OutcomeUnknown):
 
 
 class FailStop(BaseException):
-    """Broken storage or a broken invariant: end the process, never go on in an unknown state (C-8).
+    """Storage or an invariant is broken, so the process must exit instead of running in an unknown state (C-8).
 
-    A BaseException because pysyncobj and asyncio have handlers that would swallow an Exception.
+    It is a BaseException because pysyncobj and asyncio have handlers that would swallow an Exception.
     """

@@ -1,8 +1,7 @@
-"""Settings of one member: from file, environment and command line, validated as a whole before anything starts.
+"""The settings of one member, read from a file, the environment and the command line, and validated before startup.
 
-`settings` lists all keys. `sources` collects their values as text, with the names under which they were written.
-`original_names` knows the variables of earlier versions. `rules` compares settings with each other. `loading` uses all
-of these. `live` follows the keys that may change while a member runs.
+`settings` is the schema. `sources` collects raw values, `validation` checks settings against each other, and `loader`
+combines them. `reload` applies changes while a member runs. `compat` supports the names and paths of earlier releases.
 """
 
 from sybline.config.loading import Loaded, check_tree, load_settings

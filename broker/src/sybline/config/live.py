@@ -1,8 +1,8 @@
-"""The settings in force while a member runs: those of its start, and for live keys those of its file now.
+"""Hot reload: the effective settings are those from startup, with the live keys of the current file.
 
-A changed file is checked as a whole, by the rules of a start and with the same command line and environment. Other
-modules read `in_force` each time, and see all changes of a file at once. Parts that keep a copy get it by `on_change`,
-on the loop.
+A changed file is validated as a whole, as at startup and with the same command line and environment. Other modules read
+the effective settings on every use, and see all changes of a file atomically. Components that keep a copy are notified
+through `on_change`, on the event loop.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """A change of settings, divided into the keys that a running member can take and those that need a restart."""
+    """A change of settings, split into the keys that apply at once and those that need a restart."""
 
-    live: Mapping[str, object]  # keys that come into force now, with their values
-    pending: tuple[str, ...]  # keys that a restart brings into force
+    live: Mapping[str, object]  # The keys that apply now, with their values.
+    pending: tuple[str, ...]  # The keys that need a restart.
 
 
 def split_change(running: Settings, wanted: Settings) -> Split:
-    """Return which of the wanted values a running member can take.
+    """Return which of the new values a running member can apply.
 
-    A live key waits for the restart, too, if its new value does not fit the other keys that wait.
+    A live key also waits for the restart if its new value conflicts with a key that needs one.
     """
     changed = {
         path: value_of(wanted, path)
@@ -50,16 +50,16 @@ def split_change(running: Settings, wanted: Settings) -> Split:
 
 
 def _comes_from_file(path: str, running: Settings, wanted: Settings) -> bool:
-    """Return whether a secret is read from a file of its own, which is not watched."""
+    """Return whether a secret is read from its own file, which is not watched."""
     sibling = ALTERNATIVES.get(path)
     return sibling is not None and None not in (value_of(s, sibling) for s in (running, wanted))
 
 
 class LiveSettings:
-    """Follows the configuration file and keeps the settings in force."""
+    """Watches the configuration file and holds the effective settings."""
 
     def __init__(self, loaded: Loaded, *, on_change: Callable[[Settings], None]) -> None:
-        """Begin with the settings of the start. After each change, `on_change` gets the settings in force."""
+        """Start with the loaded settings. `on_change` receives the effective settings after each change."""
         source = loaded.source
         self.has_file = source.file is not None
         self._watched = WatchedFiles(source.read, source.load, self._refused)
@@ -71,13 +71,13 @@ class LiveSettings:
 
     @property
     def sha256(self) -> str:
-        """Return the digest of the file whose live keys are in force, in hex; "": there is no file."""
+        """Return the hex digest of the last accepted file, or "" if there is no file."""
         return self._watched.made.sha256
 
     @property
     def refusal(self) -> str:
-        """Return why the present file is not used; "": it is used."""
-        refusal = self._watched.refusal  # once: a thread looks at the file
+        """Return why the current file was rejected, or "" if it was accepted."""
+        refusal = self._watched.refusal  # Read it once, because another thread checks the file.
         if refusal is None:
             return ""
         text = "; ".join(_problems(refusal))
@@ -85,26 +85,26 @@ class LiveSettings:
 
     @property
     def reloads(self) -> int:
-        """Return how often a changed file came into force."""
+        """Return how often a changed file was applied."""
         return self._watched.replaced
 
     @property
     def refusals(self) -> int:
-        """Return how often a changed file was refused."""
+        """Return how often a changed file was rejected."""
         return self._watched.refused
 
     async def follow_file(self) -> None:
-        """Look at the file for ever."""
+        """Poll the file until cancelled."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
             await self.check()
 
     def check_now(self) -> None:
-        """Let `follow_file` look at the file at once."""
+        """Make `follow_file` check the file at once."""
         self._pause.end()
 
     async def check(self) -> None:
-        """Use the file if it is new and good. Otherwise the settings in force stay."""
+        """Apply the file if it has changed and is valid. Otherwise keep the effective settings."""
         if self.has_file and await asyncio.to_thread(self._watched.check):
             self._take(self._watched.made.settings)
 

@@ -1,7 +1,7 @@
-"""From sources to settings: collect, parse, compare, and either settings or every problem at once.
+"""Loads settings: collects, parses and validates them, and reports all problems at once.
 
-Precedence: command line, environment, file, optional file, default of an image, default. Reads the configuration files
-and the files of secrets.
+The precedence is command line, environment, file, optional file, container image default, built-in default. This module
+reads the configuration files and the secret files.
 """
 
 import hashlib
@@ -37,7 +37,7 @@ from sybline.config.stored_paths import DATA_KEY, choose_paths
 from sybline.config.values import SECRET_FILE_BYTES_MAX, read_secret_text
 from sybline.util.text import trim, trim_path
 
-# Replacements for wrong values, so that the other keys can be checked. Rules about the wrong keys are left out.
+# Placeholders for invalid values, so that the other keys can be validated. Rules about invalid keys are skipped.
 _STAND_INS: Final[Mapping[str, str | Mapping[str, str]]] = {
     "member.id": "1",
     "member.peers": {str(limits.MEMBER_ID_MAX): "stand.in"},
@@ -65,17 +65,17 @@ class ConfigContents(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where the settings of a member come from; its file may be read again while it runs."""
+    """The sources of a member's settings. The file may be reloaded while the member runs."""
 
     file: Path | None
-    environment: Mapping[str, str] = field(repr=False)  # may have secrets
+    environment: Mapping[str, str] = field(repr=False)  # It may contain secrets.
     overrides: Mapping[str, str]
 
     def read(self) -> ConfigContents:
-        """Return the present contents of the files.
+        """Return the current contents of the files.
 
         Raises:
-            ConfigError: there is none, or it cannot be read.
+            ConfigError: no file was given, or it cannot be read.
         """
         if self.file is None:
             raise ConfigError(("no file was given",))
@@ -83,10 +83,10 @@ class Source:
         return ConfigContents(read_content(self.file), read_content(optional) if optional.exists() else b"")
 
     def load(self, content: ConfigContents) -> "Loaded":
-        """Return the settings that follow from these contents of the files.
+        """Return the settings for these file contents.
 
         Raises:
-            ConfigError: they cannot be used; it has every reason.
+            ConfigError: the settings are invalid. It lists every problem.
         """
         try:
             reading = Reading() if self.file is None else _read_files(self.file, content)
@@ -97,30 +97,30 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """Settings that may be used."""
+    """Validated settings, with their source and warnings."""
 
     settings: Settings
     warnings: tuple[str, ...]
-    names: Mapping[str, str]  # how each key was written that is not a default
+    names: Mapping[str, str]  # The name under which each explicit key was set.
     source: Source
     content: ConfigContents = field(repr=False)
-    # For each secret with white space around it, the values that release 0.1.0 may have read: first from this source,
-    # then from the other kind, a variable or a file. Hashes were made of them, and members of that release show them.
+    # For each secret with surrounding whitespace, the values that release 0.1.0 may have read: first from this source,
+    # then from the other kind (variable or file). Stored hashes and members of that release still use them.
     earlier_secrets: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
 
     @property
     def sha256(self) -> str:
-        """Return the digest of the file's content in hex; "": there is no file."""
+        """Return the hex digest of the file, or "" if there is no file."""
         return "" if self.source.file is None else hashlib.sha256(self.content.main).hexdigest()
 
 
 def load_settings(
     path: Path | None, environment: Mapping[str, str], overrides: Mapping[str, str] | None = None
 ) -> Loaded:
-    """Return the settings of a member; without `path`, the file is the one that SYBLINE_CONFIG names.
+    """Return the settings of a member. Without `path`, SYBLINE_CONFIG names the file.
 
     Raises:
-        ConfigError: they cannot be used; it has every reason.
+        ConfigError: the settings are invalid. It lists every problem.
     """
     written = str(path or environment.get(CONFIG_VARIABLE, ""))
     path = trim_path(written) if trim(written) else None
@@ -135,12 +135,12 @@ def load_settings(
 
 
 def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
-    """Return the settings that a file with this tree would give a member, without reading files of secrets.
+    """Return the settings that a file with this tree would yield, without reading secret files.
 
-    `under` is where the tree stands in its document, for the names in problems.
+    `under` is the path of the tree in its document, which error messages use as a prefix.
 
     Raises:
-        ConfigError: they cannot be used; it has every reason.
+        ConfigError: the settings are invalid. It lists every problem.
     """
     given, problems = merge([read_tree(tree, under)])
     settings, wrong, found = _parse(given, unusable=frozenset())
@@ -207,7 +207,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
 
 
 def _check_together(settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]) -> list[str]:
-    """Return the problems of keys that do not fit each other. Keys that are wrong by themselves are left out."""
+    """Return the conflicts between keys, skipping keys that are invalid by themselves."""
     return [
         problem.text
         for problem in check_together(settings, lambda key: _name_of(key, given))
@@ -225,7 +225,7 @@ def _find_overridden(original: Mapping[str, Given], own: Mapping[str, Given]) ->
 
 
 def _find_outweighed(given: Mapping[str, Given], defaults: Reading, file: Reading) -> Given | None:
-    """Return the image's data directory if release 0.1.0 preferred it: there the image set it as DATA_DIR."""
+    """Return the container image's data directory if it overrode the user's in release 0.1.0, as DATA_DIR."""
     chosen = given.get(DATA_KEY)
     was_weaker = chosen is not None and (chosen is file.given.get(DATA_KEY) or chosen.name == "RAFT_VOL_DIR")
     return defaults.given.get(DATA_KEY) if was_weaker else None
@@ -234,11 +234,11 @@ def _find_outweighed(given: Mapping[str, Given], defaults: Reading, file: Readin
 def _fit_heartbeat(
     settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]
 ) -> tuple[Settings, tuple[str, ...]]:
-    """Lower a heartbeat that was not chosen for this election time-out: a default, or one of earlier documentation."""
+    """Lower the heartbeat to fit the election timeout, if it is the default or comes from HEARTBEAT_TIMEOUT."""
     key, election = "raft.heartbeat_s", settings.raft.election_timeout_s
     beats = limits.HEARTBEATS_PER_ELECTION_MIN
     most = math.floor(1000 * election / beats) / 1000
-    if beats * most > election:  # by a rounding error
+    if beats * most > election:  # Floating-point rounding can cause this.
         most -= 0.001
     is_earlier = key in given and given[key].name == "HEARTBEAT_TIMEOUT"
     is_chosen = key in given and not is_earlier
@@ -292,13 +292,13 @@ def _describe(key: str, details: ErrorDetails, given: Mapping[str, Given]) -> st
     return not_allowed(given[key].name, details["input"], allowed, is_secret=KEYS[key].is_secret)
 
 
-# --- files of secrets ---
+# --- secret files ---
 def _read_secret_files(
     settings: Settings, given: Mapping[str, Given], earlier_secrets: dict[str, tuple[str, ...]]
 ) -> tuple[Settings, frozenset[str], list[str]]:
-    """Return settings with the content of files of secrets, keys whose file is no good, and the problems.
+    """Return the settings with their secret files read, the keys whose file is unusable, and the problems.
 
-    Adds to `earlier_secrets`.
+    This also adds to `earlier_secrets`.
     """
     problems, wrong = [], set()
     for key, file_key in ALTERNATIVES.items():
@@ -338,7 +338,7 @@ def _without_line_break(text: str) -> str:
 
 
 def _with_peer_ports(settings: Settings) -> Settings:
-    """Return settings in which every peer's address has a port: this member's own, unless told."""
+    """Return settings in which every peer address has a port, by default this member's peer port."""
     peers = {}
     for member, address in settings.member.peers.items():
         host, port = split_address(address)

@@ -1,4 +1,4 @@
-"""The settings of replication, from the configuration of a member and from the files that it names."""
+"""Builds the replication settings from a member's configuration and the files that it names."""
 
 import socket
 from collections.abc import Sequence
@@ -20,16 +20,16 @@ from sybline.util.text import trim
 if TYPE_CHECKING:
     from sybline.tls.peers import PeerTls
 
-SEED_ID: Final = 1  # of the member that begins a cluster alone; all others draw theirs
-VOTERS_NAME: Final = "voters"  # of the file beside `member.bootstrap_seed_file`
+SEED_ID: Final = 1  # The id of the member that bootstraps a cluster alone. All others get random ids.
+VOTERS_NAME: Final = "voters"  # The name of the file beside `member.bootstrap_seed_file`.
 
 
 def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secrets: Sequence[str]) -> MemberSettings:
-    """Return the settings of replication. `earlier_secrets`: the forms in which release 0.1.0 may have read the secret.
+    """Return the replication settings. `earlier_secrets` are the forms in which 0.1.0 may have read the secret.
 
     Raises:
-        OSError: a file of the seed cannot be read.
-        ConfigError: the file of the awaited voters has no number.
+        OSError: a seed file cannot be read.
+        ConfigError: the `voters` file does not contain a number.
     """
     name = settings.member.name or socket.gethostname()
     is_seed = _is_seed(settings.member.bootstrap_seed_file, name)
@@ -55,10 +55,10 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
 
 
 def _is_seed(path: Path | None, name: str) -> bool:
-    """Return whether the file exists and names this member, which permits the member to begin a cluster.
+    """Return whether the file exists and names this member, which permits it to bootstrap a cluster.
 
     Raises:
-        OSError: the file exists and cannot be read. A guess could begin a second cluster.
+        OSError: the file exists but cannot be read. Guessing could bootstrap a second cluster.
     """
     if path is None or not path.exists():
         return False
@@ -66,13 +66,13 @@ def _is_seed(path: Path | None, name: str) -> bool:
 
 
 def _read_voters_awaited(seed_file: Path | None) -> int:
-    """Return how many members have to vote before the cluster of a seed takes messages; 0: it takes them at once.
+    """Return how many voters a seed's cluster needs before it accepts messages, or 0 if it needs none.
 
-    The number has a file of its own, because members of release 0.1.0 take only their name in the seed file.
+    The number has its own file, because release 0.1.0 accepts only the member name in the seed file.
 
     Raises:
-        OSError: the file exists and cannot be read.
-        ConfigError: it has no number of members.
+        OSError: the file exists but cannot be read.
+        ConfigError: it does not contain a number of members.
     """
     path = None if seed_file is None else seed_file.with_name(VOTERS_NAME)
     if path is None or not path.exists():
@@ -90,7 +90,7 @@ def _own_address(settings: Settings) -> str:
 
 
 def memory_and_disk_marks(chosen: LimitsSection) -> Marks:
-    """Return the marks at which members refuse publishes. A ratio of the memory is one of this process's."""
+    """Return the watermarks at which publishes are rejected. The memory ratio refers to this process's limit."""
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
         memory_bytes = int(usable_bytes() * chosen.memory_high_mark_ratio)
@@ -98,5 +98,5 @@ def memory_and_disk_marks(chosen: LimitsSection) -> Marks:
 
 
 def journal_options(settings: Settings) -> JournalOptions:
-    """Return how the log is kept."""
+    """Return the storage options of the log."""
     return JournalOptions(compress_cold=settings.storage.compress_cold)

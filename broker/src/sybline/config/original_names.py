@@ -1,6 +1,6 @@
-"""The environment variables of earlier versions, and the keys that they set.
+"""Maps the environment variables of earlier versions to settings.
 
-No such variable is ignored silently: it sets a key, prevents the start with a reason, or causes one warning.
+No such variable is ignored silently: it sets a key, fails the startup with a reason, or causes one warning.
 """
 
 import re
@@ -40,7 +40,7 @@ ALIASES: Final[tuple[tuple[str, str], ...]] = (
     ("SALT", "passwords.pepper"),
     ("SALT_FILE", "passwords.pepper_file"),
 )
-# Only if the settings choose Redis. Earlier deployments have these variables, although no Redis may be there any more.
+# These apply only if Redis is the session store. Old deployments may still set them although their Redis is gone.
 REDIS_ALIASES: Final[tuple[tuple[str, str], ...]] = (
     ("REDIS_IP", "redis.addresses"),
     ("REDIS_DATABASE", "redis.database"),
@@ -68,7 +68,7 @@ WITHOUT_EFFECT: Final[Mapping[str, str]] = {
     "SNAPSHOT_RETENTION_COUNT": "one checkpoint is kept, and the log since then",
     "LEADER_LEASE_TIMEOUT": "it follows from the election time-out",
 }
-# Of earlier documentation. Other programs read some of them, too, so they are not names of this one.
+# These appear in earlier documentation. Other programs read some of them too, so they only cause a warning.
 NEVER_READ: Final[Mapping[str, str]] = {
     "TLS": "TLS_ENABLED turns TLS on",
     "CERT_FILE": "TLS_CERT_DIR names the directory of the certificates, SYBLINE_TLS__CERT_FILE a single file",
@@ -77,8 +77,8 @@ NEVER_READ: Final[Mapping[str, str]] = {
     "TLS_VERIFY_SKIP_PROM": "certificates are always verified",
 }
 PEER_NAMES: Final = ("NODES", "ADDRESSES")
-_PEERS: Final = ", ".join(PEER_NAMES)  # as the name of the key that they set together
-# HOSTNAME is everywhere.
+_PEERS: Final = ", ".join(PEER_NAMES)  # The source name of the key that both variables set.
+# HOSTNAME is left out because it is always set.
 K8S_NAMES: Final = ("STATEFULSET_NAME", "REPLICA_COUNT", "HEADLESS_SERVICE")
 NAMES: Final = frozenset(
     {name for name, _ in (*ALIASES, *REDIS_ALIASES)}
@@ -116,13 +116,13 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
 
 
 def implied_by(original: Reading) -> Reading:
-    """Return `member.bootstrap` if a variable of earlier versions numbers the member: such a member is a first one."""
+    """Return `member.bootstrap` if a legacy variable sets the member id, which makes it an initial member."""
     number = original.given.get("member.id")
     return Reading() if number is None else Reading({"member.bootstrap": Given(number.name, "true")})
 
 
 def find_missing(given: Mapping[str, Given]) -> list[str]:
-    """Return the problem of a member that knows its peers but not its own number: it would wait for ever."""
+    """Report a member that has peers but no id, because it would wait forever."""
     peers = given.get("member.peers")
     says_how_it_begins = "member.bootstrap" in given or "member.bootstrap_seed_file" in given
     if peers is None or peers.name != _PEERS or says_how_it_begins:
@@ -147,7 +147,7 @@ def _find_never_read(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def _raise_checkpoint_distance(reading: Reading) -> None:
-    """Take the short distances of earlier manifests, which were cheap with small checkpoints, for the shortest one."""
+    """Raise the short checkpoint intervals of old manifests, which suited small checkpoints, to the minimum."""
     key, least = "raft.checkpoint_entries", limits.CHECKPOINT_ENTRIES_MIN
     given = reading.given.get(key)
     if given is not None and _SMALL_NUMBER.fullmatch(str(given.value)) and int(str(given.value)) < least:
@@ -203,7 +203,7 @@ def _read_stateful_set(present: Mapping[str, str], reading: Reading) -> None:
         reading.problems.append(
             "HEADLESS_SERVICE: missing; K8S_AUTO needs the name of the StatefulSet's headless Service"
         )
-    reading.unusable.add("member.peers")  # until they are computed
+    reading.unusable.add("member.peers")  # It stays unusable until the peers are computed.
     if pod is None or replicas is None or service is None:
         return
     name, ordinal = pod

@@ -1,6 +1,6 @@
-"""Error lines for wrong settings: the key as it was written, its value, and the allowed values.
+"""Formats errors for invalid settings: the key as it was written, its value, and the allowed values.
 
-Values of secrets are never shown. Neither are values of unknown keys, because such a key may be a misspelt secret.
+Secrets are never shown. Neither are values of unknown keys, because such a key may be a misspelt secret.
 """
 
 import difflib
@@ -21,10 +21,10 @@ _PASSWORD_IN_URL: Final = re.compile(r"://[^/,]*@")
 
 
 class ConfigError(BadContent):
-    """The settings cannot be used; `problems` has one line for each reason.
+    """The settings are invalid. `problems` has one line for each reason.
 
-    `warnings` are what a start would warn of as well. `settings` are there if those that concern TLS are right, so that
-    certificates can be judged at the same time.
+    `warnings` are those that a startup would also log. `settings` is set if the TLS settings are valid, so that the
+    certificates can be checked in the same run.
     """
 
     def __init__(
@@ -38,7 +38,7 @@ class ConfigError(BadContent):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One error line, and its keys. A key that is wrong by itself is not compared with others."""
+    """One error line and the keys that it concerns. A key that is invalid by itself is not compared with others."""
 
     text: str
     keys: frozenset[str] = frozenset()
@@ -54,12 +54,12 @@ def show(value: object) -> str:
 
 
 def not_allowed(name: str, value: object, allowed: str, *, is_secret: bool = False) -> str:
-    """Return the line of a value that is out of range or malformed."""
+    """Return the error line for a value that is out of range or malformed."""
     is_hidden = is_secret or _PASSWORD_IN_URL.search(str(value)) is not None
     return f"{name}: {HIDDEN if is_hidden else show(value)} is not allowed; allowed: {allowed}"
 
 
 def unknown(name: str, word: str, known: Iterable[str]) -> str:
-    """Return the line of a key that does not exist, with the nearest that does."""
+    """Return the error line for an unknown key, suggesting the closest known one."""
     nearest = difflib.get_close_matches(word, list(known), n=1, cutoff=0.6)
     return f"{name}{UNKNOWN_KEY}" + (f"; did you mean {nearest[0]}?" if nearest else "")

@@ -1,4 +1,4 @@
-"""How to reach Redis, from the settings and from the files that they name, which may change while a member runs."""
+"""Builds the Redis connection options from the settings and from files, which may change while a member runs."""
 
 import asyncio
 import ssl
@@ -27,7 +27,7 @@ _FILES: Final = (*(f"{key}_file" for key in _PASSWORDS), "redis.ca_file", "redis
 
 
 class FollowedStore:
-    """The store of sessions. It follows the files with passwords and certificates, so that new ones need no restart."""
+    """A session store that reloads its password and certificate files, so that rotation needs no restart."""
 
     def __init__(self, settings: Settings) -> None:
         """Read the files. The store connects with the first command.
@@ -38,12 +38,12 @@ class FollowedStore:
         self._settings = settings
         self._watched = WatchedFiles(self._read, self._build, _refused)
         self._pause = Pause()
-        store_options(settings)  # its errors name the key of the file
+        store_options(settings)  # Called for its errors, which name the setting.
         self._watched.load()
         self.store = SessionStore(*self._watched.made)
 
     async def follow_files(self) -> None:
-        """Look at the files and at the store for ever, and let the store connect again when the files changed."""
+        """Poll the files and the store until cancelled, and reconnect when the files change."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
             await self.store.look()
@@ -52,7 +52,7 @@ class FollowedStore:
                 await self.store.reconnect(*self._watched.made)
 
     def check_now(self) -> None:
-        """Let `follow_files` look at the files at once."""
+        """Make `follow_files` check the files at once."""
         self._pause.end()
 
     def _read(self) -> Mapping[str, bytes]:
@@ -79,10 +79,10 @@ def _refused(error: BadContent) -> None:
 
 
 def store_options(settings: Settings) -> StoreOptions:
-    """Return the options of the store that keeps the sessions. `rules` has checked the settings.
+    """Return the options of the session store. The settings must have passed validation.
 
     Raises:
-        BadMaterial: a file for TLS cannot be used.
+        BadMaterial: a TLS file cannot be used.
     """
     redis = settings.redis
     _check_pair(redis)
@@ -106,8 +106,8 @@ def store_options(settings: Settings) -> StoreOptions:
 
 
 def _read_authorities(path: Path) -> str:
-    """Return the CAs in a file as PEM that every TLS library reads, however the file spells them."""
-    from sybline.tls.certificates import encode_certificates, parse_certificates  # it takes 10 MB
+    """Return the CAs in a file as normalised PEM that every TLS library can read."""
+    from sybline.tls.certificates import encode_certificates, parse_certificates  # The import costs 10 MB.
 
     try:
         return encode_certificates(parse_certificates(read_file(path), path)).decode()

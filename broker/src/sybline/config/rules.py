@@ -1,4 +1,4 @@
-"""Settings that have to fit each other. Pure. The parser has already refused settings that are wrong by themselves."""
+"""Validates settings against each other. The parser has already rejected values that are invalid by themselves."""
 
 from collections.abc import Callable, Iterator
 from itertools import combinations
@@ -10,11 +10,11 @@ from sybline.config.problems import Problem, show
 from sybline.config.settings import KEYS, Settings, value_of
 from sybline.config.values import split_redis_address
 
-Names = Callable[[str], str]  # key to how it was written
+Names = Callable[[str], str]  # Maps a key to the name under which it was set.
 
 
 def missing(key: str, why: str) -> str:
-    """Return the line of a key that must be set."""
+    """Return the error line for a required key that is missing."""
     return f"{key} ({original_name_of(key) or KEYS[key].environment_name}): missing; {why}"
 
 
@@ -104,7 +104,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
     if not (is_alone or has_proof):
         yield Problem(
             missing("peer.secret", "a secret that all members share, or TLS, is needed with peers and to join"),
-            # Not `member.peers`: members that are named in a wrong way need the secret all the same.
+            # `member.peers` is left out, because the secret is required even if the peers are invalid.
             frozenset({"peer.secret", "peer.secret_file", "member.bootstrap", "tls.enabled", "development"}),
         )
     if not (has_password or admin.generate_password):
@@ -119,7 +119,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
 
 
 def _check_body(settings: Settings, name_of: Names) -> Iterator[Problem]:
-    """A larger body than usual must fit into memory many times, and reach the other members before they elect."""
+    """Check that the largest body fits in memory many times, and replicates within the election timeout."""
     key, body_bytes = "limits.body_bytes_max", settings.limits.body_bytes_max
     mark, mark_bytes = "limits.memory_high_mark_bytes", settings.limits.memory_high_mark_bytes
     if mark_bytes is not None and body_bytes * limits.MEMORY_PER_BODY_MIN > mark_bytes:
@@ -158,7 +158,7 @@ def _check_pair(settings: Settings, name_of: Names, certificate: str, key: str) 
 
 
 def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
-    """Check what is needed to keep sessions in Redis. Whether it answers shows later: a member starts without it."""
+    """Check the Redis settings. Reachability is not checked, because a member starts without Redis."""
     redis, store = settings.redis, "sessions.store"
     if not settings.sessions.realm:
         why = "clusters with the same realm accept each other's logins, so choose a name"

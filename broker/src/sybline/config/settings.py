@@ -1,8 +1,8 @@
-"""All settings: a frozen tree, each key with its default and a description.
+"""The schema of all settings: a frozen tree in which each key has a default and a description.
 
-`KEYS` lists the same keys flat, as "section.key", for the modules that read sources, print settings or check the
-documentation. Keys marked `Live` come into force while a member runs (`config.live`), all others with its next start.
-Settings that have to fit each other are checked by `rules`. Nothing here reads files or the environment.
+`KEYS` lists the same keys as "section.key", for reading sources, printing settings and generating the reference. Keys
+marked `Live` are reloaded while a member runs; all others need a restart. `validation` checks keys against each other.
+Nothing here reads files or the environment.
 """
 
 from collections.abc import Mapping
@@ -16,11 +16,11 @@ from pydantic.fields import FieldInfo
 from sybline import limits
 from sybline.config import values
 
-PREFIX: Final = "SYBLINE_"  # of every key in the environment
+PREFIX: Final = "SYBLINE_"  # The prefix of every environment variable.
 
 
 class Section(BaseModel):
-    """A group of keys; nothing changes after loading."""
+    """An immutable group of keys."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, hide_input_in_errors=True)
 
@@ -30,156 +30,161 @@ class MemberSection(Section):
 
     bootstrap: values.Flag = Field(
         default=False,
-        description="with an empty data directory, a member begins a cluster with `member.peers`; otherwise it "
-        "waits to be added to one",
+        description="Bootstrap a new cluster with `member.peers` if the data directory is empty. Otherwise the member "
+        "waits to be added to a cluster.",
     )
     bootstrap_seed_file: values.OptionalFile = Field(
         default=None,
-        description="while this file names this member (`member.name`), an empty data directory begins a cluster "
-        "of one, to which others are added; if a file `voters` beside it holds a number, that cluster "
-        "takes messages only once so many members vote",
+        description="If this file contains `member.name` and the data directory is empty, bootstrap a single-member "
+        "cluster that others join. If a file `voters` beside it contains a number, the cluster accepts "
+        "messages only once it has that many voters.",
     )
     recovery_file: values.OptionalFile = Field(
         default=None,
-        description="an order in this file lets this member go on alone, once, after a majority was lost for good "
-        "(docs/operations/quorum-loss.md)",
+        description="A recovery order in this file restarts this member as a single-member cluster, once, after "
+        "permanent quorum loss (docs/operations/quorum-loss.md).",
     )
     id: values.OwnMemberId = Field(
         default=None,
-        description="number of a first member, required with `member.bootstrap`; a member that joins later draws "
-        "a random one",
+        description="Id of an initial member; required with `member.bootstrap`. A member that joins later gets a "
+        "random id.",
     )
     name: values.MemberName = Field(
-        default="", description="name of this member, as commands show it; without it, the host name"
+        default="", description="Name of this member in command output. Defaults to the host name."
     )
     address: values.OwnAddress = Field(
-        default="", description="where other members reach this one; without it, host name and peer port"
+        default="",
+        description="Address that this member advertises to its peers. Defaults to the host name and the peer port.",
     )
     cluster_id: values.ClusterId = Field(
-        default="sybline", description="name of the cluster; members with another one are refused"
+        default="sybline", description="Name of the cluster. Members with a different name are rejected."
     )
     peers: values.Peers = Field(
         default={},
-        description="the other first members of the cluster; each member lists all others. Later, more addresses "
-        "to try, besides those that the cluster knows",
+        description="The other initial members; each member lists all the others. After bootstrap, they are extra "
+        "addresses to try besides those in the cluster's membership.",
     )
     data_dir: values.DirectoryPath = Field(
-        default=Path("node_data"), description="directory of everything that is stored; no other member may use it"
+        default=Path("node_data"), description="Data directory. It must not be shared with another member."
     )
 
 
 class ListenSection(Section):
-    """Where this member listens."""
+    """Listener addresses and ports."""
 
     host: values.ListenHost = Field(
         default="0.0.0.0",  # noqa: S104  on loopback, a broker in a container could not be reached
-        description="address of all listeners; `0.0.0.0` means all addresses, also those of IPv6",
+        description="Bind address of all listeners. `0.0.0.0` means every IPv4 and IPv6 address.",
     )
-    grpc_port: values.Port = Field(default=2221, description="clients")
-    http_port: values.Port = Field(default=7878, description="health, metrics and REST")
+    grpc_port: values.Port = Field(default=2221, description="Port for gRPC clients.")
+    http_port: values.Port = Field(default=7878, description="Port for health probes, metrics and REST.")
     rest_port: values.OptionalPort = Field(
-        default=None, description="only REST; without this key, REST has no port of its own"
+        default=None, description="Dedicated port for REST. By default there is none."
     )
-    peer_port: values.Port = Field(default=1111, description="only for the other members")
+    peer_port: values.Port = Field(default=1111, description="Port for traffic between members.")
 
 
 class PeerSection(Section):
-    """How members trust each other."""
+    """Authentication between members."""
 
     secret: values.Secret = Field(
         default=SecretStr(""),
-        description="the same for all members; without TLS it is required with `member.peers` and to join a "
-        "cluster, except in development",
+        description="Shared secret that authenticates members to each other. Without TLS it is required with "
+        "`member.peers` and to join a cluster, except in development mode.",
     )
-    secret_file: values.OptionalFile = Field(default=None, description="file that holds `peer.secret`")
+    secret_file: values.OptionalFile = Field(default=None, description="File that contains `peer.secret`.")
 
 
 class RaftSection(Section):
-    """Times and distances of replication."""
+    """Raft timing and checkpoints."""
 
     election_timeout_s: values.ElectionTimeout = Field(
-        default=1.0, description="a member that hears from no leader for this long stands for election"
+        default=1.0, description="A follower starts an election after this long without contact with a leader."
     )
     heartbeat_s: values.Heartbeat = Field(
-        default=0.15, description="how often an idle leader sends a heartbeat to the other members"
+        default=0.15, description="Interval between the heartbeats of an idle leader."
     )
     checkpoint_entries: values.CheckpointEntries = Field(
         default=limits.CHECKPOINT_ENTRIES_DEFAULT,
-        description="log entries between checkpoints; durability does not depend on it",
+        description="Log entries between checkpoints. Durability does not depend on it.",
     )
 
 
 class StorageSection(Section):
-    """How the log is kept."""
+    """Storage of the log."""
 
     compress_cold: values.Flag = Field(
         default=False,
-        description="compress old messages when their files are rewritten; fetching them then takes longer",
+        description="Compress old messages when their files are compacted. Fetching them is then slower.",
     )
 
 
 class AdminSection(Section):
-    """The first administrator, created once when a cluster forms."""
+    """The initial administrator, created once when the cluster is bootstrapped."""
 
-    username: values.UserName = Field(default="sybline", description="name of the first administrator")
+    username: values.UserName = Field(default="sybline", description="User name of the initial administrator.")
     password: values.Secret = Field(
         default=SecretStr(""),
-        description="password of the first administrator; except in development, this key or one of the next two "
-        "is required",
+        description="Password of the initial administrator. Outside development mode, this, `admin.password_file` or "
+        "`admin.generate_password` is required.",
     )
     password_file: values.OptionalFile = Field(
-        default=None, description="file that holds `admin.password`, or into which the generated one is written"
+        default=None, description="File that contains `admin.password`, or that receives the generated password."
     )
     generate_password: values.Flag = Field(
-        default=False, description="write a random password into `admin.password_file` (mode 0600), once"
+        default=False, description="Write a random password to `admin.password_file` (mode 0600), once."
     )
 
 
 class SessionsSection(Section):
-    """Logins."""
+    """Sessions and tokens."""
 
     token_duration_s: values.Common[values.TokenDuration] = Field(
-        default=limits.TOKEN_MS_DEFAULT / 1000, description="how long a token is valid after the login"
+        default=limits.TOKEN_MS_DEFAULT / 1000, description="Lifetime of a token after login."
     )
     store: values.SessionStore = Field(
         default="log",
-        description="where logins are kept: in the replicated log, or in Redis (docs/operations/redis.md); "
-        "the same on all members",
+        description="Where sessions are stored: in the replicated log or in Redis (docs/operations/redis.md). Must be "
+        "the same on all members.",
     )
     realm: values.Realm = Field(
         default="",
-        description="required with Redis; clusters with the same realm accept each other's logins, so a user name "
-        "must mean the same user in all of them",
+        description="Required with Redis. Clusters in the same realm accept each other's sessions, so a user name "
+        "must mean the same user in all of them.",
     )
     outage_s: values.Outage = Field(
         default=limits.STORE_OUTAGE_S_MAX,
-        description="how long a session that this member has seen goes on while Redis cannot be reached",
+        description="How long a session that this member has seen stays valid while Redis is unreachable.",
     )
 
 
 class RedisSection(Section):
-    """How to reach Redis, if it keeps the sessions."""
+    """The connection to Redis, if it stores the sessions."""
 
-    mode: values.RedisMode = Field(default="single", description="one server, Sentinel, or Redis Cluster")
+    mode: values.RedisMode = Field(
+        default="single", description="Redis topology: a single server, Sentinel or Redis Cluster."
+    )
     addresses: values.RedisAddresses = Field(
-        default="", description="the server, the Sentinels, or some nodes of the Redis Cluster"
+        default="", description="Addresses of the server, the Sentinels, or some Redis Cluster nodes."
     )
-    master_name: values.RedisName = Field(default="", description="required with Sentinel: the name of the master")
-    database: values.RedisDatabase = Field(default=0, description="number of the database; a Redis Cluster has only 0")
-    username: values.RedisName = Field(default="", description="user of Redis's access control list")
-    password: values.Secret = Field(default=SecretStr(""), description="its password")
-    password_file: values.OptionalFile = Field(default=None, description="file that holds `redis.password`")
-    sentinel_username: values.RedisName = Field(default="", description="user for the Sentinels, if they ask for one")
-    sentinel_password: values.Secret = Field(default=SecretStr(""), description="password for the Sentinels")
+    master_name: values.RedisName = Field(default="", description="Name of the master; required with Sentinel.")
+    database: values.RedisDatabase = Field(default=0, description="Database number. Redis Cluster supports only 0.")
+    username: values.RedisName = Field(default="", description="Redis ACL user.")
+    password: values.Secret = Field(default=SecretStr(""), description="Redis password.")
+    password_file: values.OptionalFile = Field(default=None, description="File that contains `redis.password`.")
+    sentinel_username: values.RedisName = Field(default="", description="User for the Sentinels, if they require one.")
+    sentinel_password: values.Secret = Field(default=SecretStr(""), description="Password for the Sentinels.")
     sentinel_password_file: values.OptionalFile = Field(
-        default=None, description="file that holds `redis.sentinel_password`"
+        default=None, description="File that contains `redis.sentinel_password`."
     )
-    tls: values.Flag = Field(default=False, description="TLS to Redis and Sentinels; `rediss://` does the same")
+    tls: values.Flag = Field(
+        default=False, description="Use TLS for Redis and the Sentinels. A `rediss://` address does the same."
+    )
     ca_file: values.OptionalFile = Field(
-        default=None, description="the CAs that Redis's certificate comes from, besides those of the system"
+        default=None, description="CA bundle that verifies Redis, in addition to the system CAs."
     )
-    cert_file: values.OptionalFile = Field(default=None, description="this member's certificate for Redis")
-    key_file: values.OptionalFile = Field(default=None, description="the private key of `redis.cert_file`")
+    cert_file: values.OptionalFile = Field(default=None, description="Client certificate for Redis.")
+    key_file: values.OptionalFile = Field(default=None, description="Private key of `redis.cert_file`.")
 
 
 class QueuesSection(Section):
@@ -187,8 +192,8 @@ class QueuesSection(Section):
 
     lease_s: values.Common[values.Lease] = Field(
         default=limits.LEASE_MS_DEFAULT / 1000,
-        description="how long a fetched message is kept for its session; a session ends 5 minutes after its "
-        "token, unless it is resumed (docs/clients/calls.md)",
+        description="Lease (visibility timeout) of a fetched message. A lease also ends with its session, 5 minutes "
+        "after the token expires, unless the session is resumed (docs/clients/calls.md).",
     )
     messages: values.Common[values.QueueMessages] = Field(
         default=limits.QUEUE_MESSAGES_DEFAULT,
@@ -205,126 +210,131 @@ class QueuesSection(Section):
 
 
 class LimitsSection(Section):
-    """The disk and memory that a member may use before it refuses publishes."""
+    """The message size limit, and the disk and memory watermarks at which a member rejects publishes."""
 
     body_bytes_max: values.BodyBytes = Field(
-        default=limits.BODY_BYTES_DEFAULT, description="the largest body a client may publish through this member"
+        default=limits.BODY_BYTES_DEFAULT,
+        description="Largest message body that clients may publish through this member.",
     )
     disk_low_mark_bytes: values.Live[values.DiskMark] = Field(
         default=limits.DISK_LOW_MARK_BYTES_DEFAULT,
-        description="with less free space than this, the disk counts as almost full; the smaller of both marks applies",
+        description="Free disk space below which the disk alarm blocks publishes. The smaller of this watermark and "
+        "the ratio applies.",
     )
     disk_low_mark_ratio: values.Live[values.DiskRatio] = Field(
-        default=limits.DISK_LOW_MARK_RATIO_DEFAULT, description="the same as a share of the disk"
+        default=limits.DISK_LOW_MARK_RATIO_DEFAULT, description="The disk watermark as a fraction of the disk size."
     )
     memory_high_mark_bytes: values.Live[values.MemoryMark] = Field(
         default=None,
-        description="with more resident memory than this, memory counts as almost full; without this key, the "
-        "ratio applies",
+        description="Resident memory above which the memory alarm blocks publishes. If unset, the ratio applies.",
     )
     memory_high_mark_ratio: values.Live[values.MemoryRatio] = Field(
         default=limits.MEMORY_HIGH_MARK_RATIO_DEFAULT,
-        description="the same as a share of the memory of the machine, or of its control group",
+        description="The memory watermark as a fraction of the machine's memory or the cgroup limit.",
     )
 
 
 class PasswordsSection(Section):
-    """How passwords are stored."""
+    """Password hashing."""
 
     pepper: values.Secret = Field(
-        default=SecretStr(""), description="mixed into every password hash; the same on all members, and never changed"
+        default=SecretStr(""),
+        description="Secret that is mixed into every password hash. It must be the same on all members and never "
+        "change.",
     )
-    pepper_file: values.OptionalFile = Field(default=None, description="file that holds `passwords.pepper`")
+    pepper_file: values.OptionalFile = Field(default=None, description="File that contains `passwords.pepper`.")
 
 
 class TlsSection(Section):
     """Certificates of all listeners."""
 
     enabled: values.Flag = Field(
-        default=False, description="TLS on all three listeners; none of them then answers in plain text"
+        default=False, description="Use TLS on all listeners. None of them then accepts plaintext."
     )
     directory: values.DirectoryPath = Field(
         default=Path("cert"),
-        description="directory of `ca-cert.pem`, `cert.pem` and `key.pem`, unless the next keys name other files",
+        description="Directory with `ca-cert.pem`, `cert.pem` and `key.pem`. The file settings override these paths.",
     )
-    ca_file: values.OptionalFile = Field(default=None, description="the CAs that `tls.cert_file` comes from")
+    ca_file: values.OptionalFile = Field(default=None, description="CA bundle that issued `tls.cert_file`.")
     cert_file: values.OptionalFile = Field(
-        default=None, description="this member's certificate, and intermediates after it"
+        default=None, description="This member's certificate, followed by any intermediates."
     )
-    key_file: values.OptionalFile = Field(default=None, description="its private key, without a password")
+    key_file: values.OptionalFile = Field(default=None, description="Unencrypted private key of `tls.cert_file`.")
     client_auth: values.ClientAuth = Field(
-        default="optional", description="whether gRPC clients must show a certificate"
+        default="optional", description="Whether clients must present a certificate (mutual TLS)."
     )
     client_ca_file: values.OptionalFile = Field(
-        default=None, description="the CAs that certificates of clients come from; without it, `tls.ca_file`"
+        default=None, description="CA bundle that verifies client certificates. Defaults to `tls.ca_file`."
     )
     peer_ca_file: values.OptionalFile = Field(
-        default=None, description="the CAs of certificates between members; without it, `tls.ca_file`"
+        default=None, description="CA bundle that verifies other members. Defaults to `tls.ca_file`."
     )
     peer_cert_file: values.OptionalFile = Field(
-        default=None, description="what other members see; without it, `tls.cert_file`"
+        default=None, description="Certificate presented to other members. Defaults to `tls.cert_file`."
     )
-    peer_key_file: values.OptionalFile = Field(default=None, description="the private key of `tls.peer_cert_file`")
+    peer_key_file: values.OptionalFile = Field(default=None, description="Private key of `tls.peer_cert_file`.")
     peer_identity: values.PeerIdentity = Field(
         default="",
-        description="URI name that only members' certificates carry; without it, `sybline://<member.cluster_id>/peer`",
+        description="URI SAN that only member certificates carry. Defaults to `sybline://<member.cluster_id>/peer`.",
     )
     check_s: values.TlsCheck = Field(
-        default=limits.TLS_CHECK_S_DEFAULT, description="how often a member checks these files for changes"
+        default=limits.TLS_CHECK_S_DEFAULT, description="Interval for checking the TLS files for changes."
     )
 
 
 class MetricsSection(Section):
-    """The metrics page."""
+    """The metrics endpoint."""
 
     require_client_cert: values.Flag = Field(
-        default=False, description="show metrics only to clients with a certificate"
+        default=False, description="Serve metrics only to clients that present a certificate."
     )
 
 
 class RestSection(Section):
     """The REST API."""
 
-    enabled: values.Flag = Field(default=True, description="serve `/api/v1`; otherwise only health and metrics")
+    enabled: values.Flag = Field(
+        default=True, description="Serve the REST API at `/api/v1`. If false, only health and metrics are served."
+    )
     on_http_port: values.Live[values.Flag] = Field(
         default=True,
-        description="serve it on `listen.http_port`, too; set `false` if that port is open to more callers than "
-        "the API should be",
+        description="Also serve REST on `listen.http_port`. Set it to `false` if that port is exposed more widely "
+        "than the API should be.",
     )
     max_connections: values.RestConnections = Field(
         default=limits.REST_CONNECTIONS_DEFAULT,
-        description="open connections on each port that serves it; further ones get 503",
+        description="Maximum open connections on each REST port. Further connections get 503.",
     )
-    origins: values.Origins = Field(default="*", description="the pages whose scripts may call it in a browser")
+    origins: values.Origins = Field(
+        default="*", description="Origins that may call the REST API from a browser (CORS)."
+    )
 
 
 class GrpcSection(Section):
-    """The client listener."""
+    """The gRPC listener."""
 
-    reflection: values.Flag = Field(default=True, description="let tools list the services")
+    reflection: values.Flag = Field(default=True, description="Enable gRPC server reflection.")
     connection_age_s: values.ConnectionAge = Field(
         default=limits.CONNECTION_AGE_S_DEFAULT,
-        description="after this time, give or take a tenth, a member asks a client to connect again, so that "
-        "clients spread over all members after a restart; no call is cut off",
+        description="Maximum connection age, with 10% jitter. The member then asks the client to reconnect, which "
+        "rebalances clients after a restart. No call is interrupted.",
     )
     drain_s: values.DrainTime = Field(
         default=limits.DRAIN_S_DEFAULT,
-        description="how long a member still takes new connections after SIGTERM; a cloud's load balancer may go "
-        "on sending clients for two minutes",
+        description="How long a member keeps accepting connections after SIGTERM. A cloud load balancer may keep "
+        "sending clients for two minutes.",
     )
     shared_address: values.Live[values.Flag] = Field(
         default=False,
-        description="`true` if clients have one address for all members, such as a Service or a load balancer; in "
-        "a pod of Kubernetes, `true` is the default",
+        description="Whether clients reach all members through one address, such as a Service or a load balancer. "
+        "Defaults to `true` in a Kubernetes pod.",
     )
 
 
 class LogSection(Section):
-    """The log on standard error."""
+    """Logging to standard error."""
 
-    level: values.Live[values.LogLevel] = Field(
-        default="info", description="the least important events that are logged"
-    )
+    level: values.Live[values.LogLevel] = Field(default="info", description="Minimum level of logged events.")
 
 
 class Settings(Section):
@@ -332,12 +342,12 @@ class Settings(Section):
 
     development: values.Flag = Field(
         default=False,
-        description="for trying things out: unless set, the admin password is `sybline`, and members need no secret",
+        description="Development mode: the admin password defaults to `sybline`, and members need no shared secret.",
     )
     definitions_file: values.OptionalFile = Field(
         default=None,
-        description="queues, roles, users and settings that the cluster is to have; its leader applies the file once "
-        "(docs/administration.md)",
+        description="File that declares queues, roles, users and settings. The leader applies it once "
+        "(docs/administration.md).",
     )
     member: MemberSection
     listen: ListenSection = ListenSection()
@@ -359,17 +369,17 @@ class Settings(Section):
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """One setting, seen flat."""
+    """The metadata of one setting."""
 
     path: str
     allowed: str
     purpose: str
-    default: str  # "" means none
+    default: str  # It is empty if there is no default.
     is_required: bool
     is_secret: bool
     is_path: bool
-    is_live: bool  # a change comes into force without a restart
-    is_common: bool  # the same on all members
+    is_live: bool  # A change applies without a restart.
+    is_common: bool  # The setting is cluster-wide.
 
     @property
     def environment_name(self) -> str:

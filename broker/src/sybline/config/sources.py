@@ -1,8 +1,7 @@
-"""Settings as they were written: text from file, environment and command line, by key and with the name used there.
+"""Reads raw settings from the file, the environment and the command line, each with the name used there.
 
-Only shapes are judged here (is it YAML, does the key exist); values are text until `settings` parses them, so that
-`0123` or `no` mean the same wherever they stand. White space around a value is not part of it, and an empty value is
-the same as none.
+Only the structure is checked here: valid YAML and known keys. Values stay text until `settings` parses them, so `0123`
+or `no` mean the same in every source. Surrounding whitespace is trimmed, and an empty value counts as unset.
 """
 
 import re
@@ -19,10 +18,10 @@ from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.util.text import explain_space, trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
-_CLIENT_VARIABLE: Final = "SYBLINE_URL"  # where programs find the cluster: no setting of a member
-# Before a key in the environment: a default that an image or a package brings along. All that a user sets outweighs it.
+_CLIENT_VARIABLE: Final = "SYBLINE_URL"  # Clients read this variable; it is not a member setting.
+# The prefix for defaults that a container image or package provides. Anything that the user sets overrides them.
 DEFAULT_PREFIX: Final = f"{PREFIX}DEFAULT__"
-# Either is given, not both; the source that wins decides.
+# These pairs are mutually exclusive. The source with the highest precedence decides.
 ALTERNATIVES: Final[Mapping[str, str]] = {
     "peer.secret": "peer.secret_file",
     "admin.password": "admin.password_file",
@@ -30,7 +29,7 @@ ALTERNATIVES: Final[Mapping[str, str]] = {
     "redis.password": "redis.password_file",
     "redis.sentinel_password": "redis.sentinel_password_file",
 }
-_IN_POD: Final = "KUBERNETES_SERVICE_HOST"  # in every container that Kubernetes starts; clients come by a Service there
+_IN_POD: Final = "KUBERNETES_SERVICE_HOST"  # Kubernetes sets it in every pod, where clients use a Service.
 _SHOWN_KEY_CHARACTERS_MAX: Final = 80
 _BY_VARIABLE: Final = {key.environment_name: path for path, key in KEYS.items()}
 # Variables that Kubernetes adds to every pod for each Service of its namespace, and Docker for each linked container.
@@ -42,10 +41,10 @@ _SERVICE_LINK: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """A value, the name under which it was written, and its text where that had white space around the value."""
+    """A raw value, the name under which it was set, and the untrimmed text if that differs."""
 
     name: str
-    value: str | Mapping[str, str] = field(repr=False)  # may be a secret
+    value: str | Mapping[str, str] = field(repr=False)  # It may be a secret.
     untrimmed: str = field(default="", repr=False)
 
     @classmethod
@@ -62,18 +61,18 @@ class Reading:
     given: dict[str, Given] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    unusable: set[str] = field(default_factory=set)  # keys that were given in a way that says nothing
-    is_unread: bool = False  # it may say anything about any key
+    unusable: set[str] = field(default_factory=set)  # The keys whose value has the wrong structure.
+    is_unread: bool = False  # The source could not be read, so it might set any key.
 
     def take(self, key: str, name: str, text: str) -> None:
-        """Note the value of a key, unless it is empty."""
+        """Record the value of a key, unless it is empty."""
         given = Given.read(name, text)
         if given.value:
             self.given[key] = given
 
 
 def merge(readings: Sequence[Reading]) -> tuple[dict[str, Given], list[str]]:
-    """Return all readings as one, with all their problems. Later readings win over earlier ones."""
+    """Merge the readings and their problems. Later readings override earlier ones."""
     merged: dict[str, Given] = {}
     problems = []
     for reading in readings:
@@ -108,7 +107,7 @@ def read_environment(environment: Mapping[str, str], also_known: frozenset[str])
 
 
 def read_defaults(environment: Mapping[str, str]) -> Reading:
-    """Return the keys set as SYBLINE_DEFAULT__<SECTION>__<KEY>, and the defaults for a pod of Kubernetes."""
+    """Return the keys set as SYBLINE_DEFAULT__<SECTION>__<KEY>, and the defaults for a Kubernetes pod."""
     reading = Reading()
     if _IN_POD in environment:
         reading.take("grpc.shared_address", _IN_POD, "true")
@@ -123,7 +122,7 @@ def read_defaults(environment: Mapping[str, str]) -> Reading:
 
 
 def read_overrides(overrides: Mapping[str, str]) -> Reading:
-    """Return the keys set on the command line. Secrets are refused there, because other users can list it."""
+    """Return the keys set on the command line. Secrets are rejected, because the process list shows them."""
     reading = Reading()
     for path, value in overrides.items():
         name = f"--set {path}"
@@ -138,14 +137,14 @@ def read_overrides(overrides: Mapping[str, str]) -> Reading:
 
 
 def is_service_link(name: str, value: str) -> bool:
-    """Return whether a variable tells of a Service, such as SERVER_PORT=tcp://10.96.14.3:80 of one called `server`."""
+    """Return whether a variable is a service link, such as SERVER_PORT=tcp://10.96.14.3:80 for a Service `server`."""
     is_port_address = name.endswith("_PORT") and _LINKED_ADDRESS.fullmatch(value) is not None
     return is_port_address or ("__" not in name and _SERVICE_LINK.fullmatch(name) is not None)
 
 
 # --- file ---
 def read_content(path: Path) -> bytes:
-    """Return the keys of a YAML file.
+    """Return the content of a configuration file.
 
     Raises:
         ConfigError: it cannot be read, or is too large.
@@ -186,7 +185,7 @@ def read_tree(tree: Mapping[str, Any], under: str) -> Reading:
 
 
 def _as_text(value: object) -> str | None:
-    """Return a scalar as it is written; None: it is a group or a list."""
+    """Return a scalar as text, or None for a mapping or a list."""
     if isinstance(value, Mapping | list | tuple):
         return None
     if isinstance(value, bool):

@@ -1,7 +1,8 @@
-"""Where the data of a member is, if release 0.1.0 took another path for it than the settings mean.
+"""Finds a member's data if release 0.1.0 resolved its path differently.
 
-That release took white space around a path for a part of it, and the image's default won over the user's setting. A
-member uses the data that it has there, or refuses to start. It never begins without its messages. Only looks at names.
+That release kept whitespace around a path, and let the container image's default override the user's setting. A member
+either uses the data that it has there or fails to start, so it never starts without its messages. Only file names are
+checked.
 """
 
 import contextlib
@@ -28,9 +29,9 @@ class Choice:
     problems: list[str] = field(default_factory=list)
 
     def settle(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
-        """Take the path in `stored` for a key if only that is in use; `why` describes the mistake of that release.
+        """Use the path `stored` for a key if only that path is in use. `why` describes the bug in release 0.1.0.
 
-        `is_as_good`: the data may stay there, so there is nothing to warn of.
+        With `is_as_good`, the data may stay there, so no warning is logged.
         """
         wanted = self.given[key]
         path, stored_path = Path(str(wanted.value)), Path(stored)
@@ -52,9 +53,9 @@ class Choice:
 
 
 def choose_paths(given: Mapping[str, Given], *, outweighed: Given | None = None) -> Choice:
-    """Return the given values; a path becomes the one that release 0.1.0 took if only that is in use.
+    """Return the given values, with the path that release 0.1.0 used wherever only that one is in use.
 
-    `outweighed` is the data directory of the image, if that release preferred it to the one that is given.
+    `outweighed` is the container image's data directory, if it overrode the given one in that release.
     """
     choice = Choice(dict(given))
     for key, each in given.items():
@@ -63,16 +64,16 @@ def choose_paths(given: Mapping[str, Given], *, outweighed: Given | None = None)
     if outweighed is not None:
         stored, wanted = str(outweighed.value), str(choice.given[DATA_KEY].value)
         why = f"{outweighed.name} is a default that this setting replaces"
-        # So it is in the pods of the operator, whose volume is /data and whose file says /data/sybline.
+        # This holds in the operator's pods, whose volume is /data and whose file says /data/sybline.
         is_as_good = _device_of(Path(stored)) == _device_of(Path(wanted))
         choice.settle(DATA_KEY, stored, why, is_as_good=is_as_good)
     return choice
 
 
 def _device_of(path: Path) -> int:
-    """Return the file system that has a path, or would have it."""
+    """Return the device that holds a path, or that would hold it."""
     for each in (path.absolute(), *path.absolute().parents):
-        with contextlib.suppress(OSError, ValueError):  # it is not there yet
+        with contextlib.suppress(OSError, ValueError):  # The path may not exist yet.
             return each.stat().st_dev
     return 0
 
@@ -80,5 +81,5 @@ def _device_of(path: Path) -> int:
 def _is_in_use(key: str, path: Path) -> bool:
     try:
         return any((path / name).exists() for name in MEMBER_FILES) if key == DATA_KEY else path.exists()
-    except OSError:  # such as a name that is too long
+    except OSError:  # For example, the name is too long.
         return False

@@ -1,4 +1,4 @@
-"""The certificates of a member's listeners, as its settings name them."""
+"""Resolves the TLS settings to the certificate files of a member's listeners."""
 
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def client_files(tls: TlsSection) -> TlsFiles:
-    """Return the files of the client and HTTP listeners: without keys of their own, those in `tls.directory`."""
+    """Return the files of the gRPC and HTTP listeners, by default those in `tls.directory`."""
     ca = tls.ca_file or tls.directory / CA_NAME
     return TlsFiles(
         certificate=tls.cert_file or tls.directory / CERTIFICATE_NAME,
@@ -22,7 +22,7 @@ def client_files(tls: TlsSection) -> TlsFiles:
 
 
 def peer_files(tls: TlsSection) -> TlsFiles:
-    """Return the files of the connections between members: without keys of their own, those for clients."""
+    """Return the files for connections between members, by default those for clients."""
     clients = client_files(tls)
     ca = tls.peer_ca_file or clients.ca
     return TlsFiles(
@@ -31,7 +31,7 @@ def peer_files(tls: TlsSection) -> TlsFiles:
 
 
 def load_tls(settings: Settings, clock: Clock) -> "MemberTls | None":
-    """Return the certificates for the listeners; None: TLS is off.
+    """Return the certificates for the listeners, or None if TLS is off.
 
     Raises:
         BadMaterial: a file is missing, or cannot be used.
@@ -39,7 +39,7 @@ def load_tls(settings: Settings, clock: Clock) -> "MemberTls | None":
     tls = settings.tls
     if not tls.enabled:
         return None
-    from sybline.tls.member_tls import MemberTls, TlsPlan  # only with TLS, because it takes 10 MB
+    from sybline.tls.member_tls import MemberTls, TlsPlan  # The import costs 10 MB, so it is lazy.
     from sybline.tls.peers import peer_identities
 
     plan = TlsPlan(

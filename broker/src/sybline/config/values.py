@@ -1,6 +1,6 @@
-"""The types of values: each checks a value, and describes the allowed values in words.
+"""The value types of settings. Each validates a value and describes the allowed values.
 
-All values come as text, so that file, environment and command line follow one rule. Pure: no file is looked at.
+All values arrive as text, so the file, the environment and the command line follow one rule. No file is read here.
 """
 
 import re
@@ -15,13 +15,13 @@ from sybline import limits
 from sybline.addresses import check_host_name, check_ipv6, split_address
 from sybline.util.text import trim
 
-LIVE: Final = "live"  # beside a kind of value: a change comes into force while the member runs
-COMMON: Final = "common"  # beside a kind of value: the same on all members (ADR-0012)
+LIVE: Final = "live"  # Marks a setting that is reloaded while the member runs.
+COMMON: Final = "common"  # Marks a cluster-wide setting (ADR-0012).
 Value = TypeVar("Value")
 Live: TypeAlias = Annotated[Value, LIVE]
 Common: TypeAlias = Annotated[Value, LIVE, COMMON]
 
-SECRET_FILE_BYTES_MAX: Final = 2 * limits.SECRET_BYTES_MAX  # with white space around the secret
+SECRET_FILE_BYTES_MAX: Final = 2 * limits.SECRET_BYTES_MAX  # This leaves room for whitespace around the secret.
 _USER_NAME: Final = re.compile(r"[!-~]+")
 _USER_NAME_FORBIDDEN: Final = frozenset(":/%,")
 _ORIGIN: Final = re.compile(r"https?://[^/\s,*]+")
@@ -46,7 +46,7 @@ def check_secret_text(secret: str) -> None:
 
 
 def read_secret_text(raw: bytes) -> str:
-    """Return the text of a secret with the white space around it, from the content of its file.
+    """Return the untrimmed text of a secret file.
 
     Raises:
         ValueError: it is too long, empty, or not UTF-8.
@@ -130,12 +130,12 @@ def _check_origins(text: str) -> str:
 
 
 def split_redis_address(text: str) -> tuple[str, int | None, bool | None, int | None]:
-    """Return host, port, whether TLS is asked for, and the database of `host[:port]`, redis://… or rediss://….
+    """Return the host, port, TLS flag and database of `host[:port]`, redis://… or rediss://….
 
-    Port, TLS and database are None where the address does not say.
+    The last three are None if the address omits them.
 
     Raises:
-        ValueError: it has another shape. A user or password in it is refused, because settings are shown.
+        ValueError: it is malformed. Credentials in it are rejected, because settings are printed.
     """
     scheme, slashes, rest = text.partition("://")
     if not slashes:

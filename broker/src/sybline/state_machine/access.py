@@ -1,7 +1,7 @@
-"""The check of rights: the API asks before it proposes a command, and apply asks again (A-1 to A-5).
+"""Permission checks. The API runs them before it proposes a command, and apply runs them again (A-1 to A-5).
 
-`authorise` checks roles and says nothing about what exists. The access list of a queue restricts its users further. A
-list that an administrator emptied does not restrict them. A list whose last user or role was deleted permits no user.
+`authorise` checks roles and reveals nothing about what exists. A queue's access list restricts users further. A list
+that an administrator emptied restricts nobody, but a list whose last user or role was deleted admits nobody.
 """
 
 from collections.abc import Sequence
@@ -15,21 +15,19 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Refused
 from sybline.state_machine.state import State
 
-ROLE_PREFIX: Final = "role:"  # of an entry of an access list that names a role
-# Stands for a list without entries wherever empty means "no restriction". Members of every version understand it: it
-# admits only disabled users, and the role cannot be deleted.
+ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
+# Represents an empty list wherever empty would mean "no restriction". Members of every version understand it: it admits
+# only disabled users, and the role cannot be deleted.
 NOBODY: Final = ROLE_PREFIX + DENY
 _UNAUTHENTICATED: Final = Refused(Reason.UNAUTHENTICATED)
 
 
 def authenticate(state: State, caller: Caller) -> Refused | None:
-    """Return why the caller has no session; None: its session has a live token.
+    """Return a rejection unless the caller's session has a valid token.
 
-    If the session is kept outside the log, the member has found a live token before it proposed the command. Here
-    counts whether the session was ended since.
-
-    A live token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message
-    without a holder (N-7).
+    For an external session, the member checked the token before proposing, so only a revocation since then matters. A
+    valid token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message without
+    a holder (N-7).
     """
     if state.version >= 2 and is_outside(caller.consumer):
         is_known = state.accounts.user(caller.user) is not None
@@ -41,9 +39,9 @@ def authenticate(state: State, caller: Caller) -> Refused | None:
 
 
 def authorise(state: State, caller: Caller, action: Action, entities: Sequence[str]) -> Refused | None:
-    """Return why the caller may not do this to every one of the entities; None: it may.
+    """Return a rejection unless the caller may perform the action on all the entities.
 
-    Administrative actions have no entity. The answer names the first entity that is refused.
+    Administrative actions have no entity. The rejection names the first entity that is denied.
     """
     refused = authenticate(state, caller)
     if refused is not None:
@@ -59,7 +57,7 @@ def authorise(state: State, caller: Caller, action: Action, entities: Sequence[s
 
 
 def permits(state: State, user: str, action: Action, entity: str) -> bool:
-    """Return whether the roles of an existing user allow this. `entity` "": on anything at all."""
+    """Return whether an existing user's roles allow the action on `entity`, or on any entity if that is ""."""
     grant = state.accounts.rights_of(user).get(action)
     if grant is None or grant.is_unlimited or not entity:
         return grant is not None
@@ -67,7 +65,7 @@ def permits(state: State, user: str, action: Action, entity: str) -> bool:
 
 
 def forbidden(action: Action, subject: str) -> Refused:
-    """Return the refusal of an action on something."""
+    """Return the permission-denied reply for an action."""
     return Refused(Reason.FORBIDDEN, subject, (action.value,))
 
 
@@ -83,7 +81,7 @@ def may_consume(state: State, queue: Queue, user: str) -> bool:
 
 
 def list_entries(entries: frozenset[str] | None) -> tuple[str, ...]:
-    """Return one side of an access list, sorted, so that SetQueueAccess with it gives the same decisions."""
+    """Return one side of an access list, sorted and in the form that SetQueueAccess accepts."""
     return () if entries is None else tuple(sorted(entries)) or (NOBODY,)
 
 
@@ -92,7 +90,7 @@ def _is_listed(state: State, entries: frozenset[str], user: str) -> bool:
 
 
 def unlist(state: State, entry: str) -> None:
-    """Remove a deleted user or role from all access lists: a new one of that name starts with nothing (U-3)."""
+    """Remove a deleted user or role from all access lists, so that a new one of that name inherits nothing (U-3)."""
     for queue in state.queues.values():
         if entry in (queue.producers or ()) or entry in (queue.consumers or ()):
             queue.changes()

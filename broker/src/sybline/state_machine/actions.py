@@ -1,12 +1,12 @@
-"""The actions that roles permit or deny, by their names in role documents (wire contract §9).
+"""The actions that roles allow or deny, by their names in role documents (wire contract §9).
 
-Stored in checkpoints and in documents of users: a value never changes its meaning.
+The values are stored in checkpoints and in users' documents, so their meaning never changes.
 """
 
 from enum import StrEnum
 from typing import Final
 
-ANY: Final = "*"  # as entity: every one; no queue and no key can be named so (Z-2)
+ANY: Final = "*"  # The entity that matches everything. No queue or key can have this name (Z-2).
 
 
 class Action(StrEnum):
@@ -53,5 +53,5 @@ ADMIN_ACTIONS: Final = tuple(action for action in Action if action not in ENTITY
 
 
 def is_pattern(entity: str) -> bool:
-    """Return whether an entity of a permission stands for all names that begin with what is before its `*`."""
+    """Return whether an entity is a prefix pattern such as `a*`."""
     return entity.endswith(ANY) and entity != ANY

@@ -1,7 +1,7 @@
-"""The state as a checkpoint: a root and pages, of which only those that changed since the last checkpoint are new.
+"""Stores the state as a checkpoint: a root and pages, of which only the changed ones are written again.
 
-Values that can be computed are left out. A state that was loaded iterates in the same order as the original. `dump`
-returns bytes to compare states: equal states give equal bytes, whatever way led to them. Nothing loads a dump.
+Derived values are left out. A loaded state iterates in the same order as the original. `dump` serializes a state for
+comparison only: equal states give equal bytes, whatever their history.
 """
 
 from array import array
@@ -22,11 +22,11 @@ from sybline.state_machine.state import State
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
 
-# Programs of the first release read FORMAT_OF_FIRST only. They drop fields that they do not know, so a state that has
-# grown says by its format that it is not for them.
+# Release 0.1.0 reads only FORMAT_OF_FIRST, and silently drops unknown fields. A state with newer fields therefore uses
+# another format number, which that release rejects.
 FORMAT_OF_FIRST: Final = 2
 FORMAT: Final = 3
-_VERSION_AT: Final = 13  # of the fields of `Root`, in every format from FORMAT on
+_VERSION_AT: Final = 13  # The index of `Root.version`, in every format from FORMAT on.
 
 
 class UnknownCheckpoint(Exception):
@@ -34,7 +34,7 @@ class UnknownCheckpoint(Exception):
 
 
 class Root(Stored, frozen=True):
-    """The root of a stored state, which leads to all its pages. The order of the fields is the format."""
+    """The root of a checkpoint, which references all its pages. The field order is part of the format."""
 
     format_version: int
     index: int
@@ -175,7 +175,7 @@ def dump(state: State) -> bytes:
             (state.deleted_messages, state.internal_errors),
             [queue.dump() for queue in state.queues.values()],
             [part.dump() for part in parts],
-            # Left out at first, so that members of the first release dump the same bytes.
+            # Omitted in version 1, so that release 0.1.0 dumps the same bytes.
             *(_dump_later_parts(state) if state.version > versions.FIRST else ()),
         )
     )

@@ -1,7 +1,7 @@
-"""The settings of the cluster, which are the same on all members: names and values as text.
+"""The cluster-wide settings, as names and text values.
 
-Apply stores them and never reads them, so members need not agree on their meaning to have the same state. ADR-0012 says
-which value counts.
+Apply stores them and never reads them, so members need not agree on their meaning to have the same state. ADR-0012
+defines which value is effective.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,22 +13,22 @@ Pairs: TypeAlias = tuple[tuple[str, str], ...]  # name and value
 
 
 class CommonSettings(Struct, frozen=True):
-    """All of them as of one log entry. Another object replaces this one when a setting changes."""
+    """The cluster settings as of one log entry. A change replaces the object."""
 
-    adopted: Mapping[str, str] = {}  # by a leader, from its own configuration
-    chosen: Mapping[str, str] = {}  # by an administrator; they outweigh the adopted ones
+    adopted: Mapping[str, str] = {}  # Adopted by a leader from its own configuration.
+    chosen: Mapping[str, str] = {}  # Set by an administrator. They override the adopted values.
 
     def adopt(self, values: Pairs) -> "CommonSettings":
-        """Return the settings after a leader took over these values."""
+        """Return the settings after a leader adopted these values."""
         return CommonSettings(_sorted({**self.adopted, **dict(values)}), self.chosen)
 
     def choose(self, values: Pairs, reset: Collection[str]) -> "CommonSettings":
-        """Return the settings after an administrator set these values and gave up those of the names in `reset`."""
+        """Return the settings after an administrator set `values` and removed the overrides named in `reset`."""
         kept = {name: value for name, value in self.chosen.items() if name not in reset}
         return CommonSettings(self.adopted, _sorted({**kept, **dict(values)}))
 
     def encode(self) -> bytes:
-        """Return the settings for a checkpoint; b"": there are none."""
+        """Encode the settings for a checkpoint, or return b"" if there are none."""
         return msgpack.encode(self) if self.adopted or self.chosen else b""
 
     @classmethod

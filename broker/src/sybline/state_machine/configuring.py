@@ -1,4 +1,4 @@
-"""The commands that change the settings of the cluster."""
+"""The commands that change cluster-wide state: the cluster settings and the state version."""
 
 from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
@@ -10,7 +10,7 @@ from sybline.state_machine.state import State
 
 
 def decide_adopt_settings(state: State, _meta: Meta, command: AdoptSettings) -> Decision:
-    """Decide the settings that a leader takes over from its own configuration."""
+    """Decide the settings that a leader adopts from its own configuration."""
     return _replace(state, state.settings.adopt(command.values))
 
 

@@ -1,6 +1,6 @@
-"""Tick: what is due by log time, in a fixed order and in bounded portions (L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4).
+"""Tick: expires what is due, in a fixed order and in bounded batches (L-4, O-3, S-4, S-9, P-8, G-4, P-9, D-4).
 
-The leader proposes a tick when `next_due_ms` has come, and another one if something is left.
+The leader proposes a tick when log time reaches `next_due_ms`, and another one if work is left.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,7 +15,7 @@ from sybline.state_machine.state import State
 
 
 def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
-    """Decide to carry out what is due, EXPIRIES_PER_TICK_MAX pieces of work at most."""
+    """Decide a tick, which does at most EXPIRIES_PER_TICK_MAX units of work."""
     due_ms = next_due_ms(state)
     if due_ms is None or due_ms > state.now_ms:
         return Done(changed=False)
@@ -48,7 +48,7 @@ def _unpark(state: State, budget: int) -> int:
     used = 0
     for number in sorted(state.unparking):
         owner = state.unparking[number]
-        # The room may be taken again. A member that has restarted since then does not know this queue as due.
+        # The room may have been taken again, and a member that restarted since does not list this queue as due.
         if dead_letters.has_due(owner):
             used += dead_letters.unpark(state, owner, budget - used)
         if not dead_letters.has_due(owner):
@@ -57,7 +57,7 @@ def _unpark(state: State, budget: int) -> int:
 
 
 def next_due_ms(state: State) -> int | None:
-    """Return the log time at which a tick has something to do; None: nothing waits for time. Cheap."""
+    """Return the log time at which a tick has work, or None if nothing is scheduled. This is cheap."""
     return min(_dues(state), default=None)
 
 

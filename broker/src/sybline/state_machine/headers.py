@@ -1,7 +1,7 @@
-"""The headers of the messages of one log entry, in columns: each set of headers once, and which messages have it.
+"""The message headers of one log entry, stored as columns in which each distinct header set appears once.
 
-A set is a string of bytes that the API encodes and decodes. Queues and checkpoints contain no headers: a message's
-position leads to its entry, which has its headers beside its body.
+A set is a byte string that the API encodes and decodes. Queues and checkpoints contain no headers: a message's position
+identifies its log entry, which holds the headers beside the body.
 """
 
 from array import array
@@ -14,18 +14,18 @@ from sybline.util.binary import NUMBERS, column_bytes, column_from
 
 
 class HeaderColumns(Stored, frozen=True):
-    """Headers as they are stored. Neighbours with the same set share a row of the two columns."""
+    """Headers as they are stored. Consecutive messages with the same set share a row of the two columns."""
 
-    sets: tuple[bytes, ...] = ()  # distinct; b"": no headers
-    firsts: bytes = b""  # of each row: number of its first message
-    numbers: bytes = b""  # of each row: place in `sets`
+    sets: tuple[bytes, ...] = ()  # The distinct sets, with b"" for no headers.
+    firsts: bytes = b""  # The number of each row's first message.
+    numbers: bytes = b""  # Each row's index into `sets`.
 
 
 NO_HEADERS: Final = HeaderColumns()
 
 
 def join_headers(rows: Iterable[tuple[int, bytes]]) -> HeaderColumns:
-    """Return the headers of messages that follow each other, given as numbers of messages and their set."""
+    """Build the columns from (message count, header set) pairs of consecutive messages."""
     places: dict[bytes, int] = {}
     firsts, numbers = array(NUMBERS), array(NUMBERS)
     message, last = 0, -1
@@ -52,7 +52,7 @@ class HeaderRows:
         self._numbers = column_from(NUMBERS, columns.numbers)
 
     def of(self, number: int, messages: int) -> Iterator[tuple[int, bytes]]:
-        """Yield the headers of the messages from `number` on, as numbers of messages and their set."""
+        """Yield (message count, header set) pairs for the messages from `number` on."""
         if not self._sets:
             yield messages, b""
             return

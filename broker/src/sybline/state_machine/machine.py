@@ -1,7 +1,7 @@
-"""The state machine: one command in, one reply out, in two phases (C-9).
+"""The state machine: applies one command and returns one reply, in two phases (C-9).
 
-The first phase decides and only reads. An exception there becomes the reply INTERNAL. The second phase changes the
-state. An exception there ends the member. A numbered command that is repeated gets its first reply.
+The first phase decides and only reads; an exception there becomes the reply INTERNAL. The second phase changes the
+state; an exception there stops the member. A duplicate of a numbered command gets the cached reply.
 """
 
 from collections.abc import Callable
@@ -66,15 +66,15 @@ class StateMachine(StateReads):
         self._state = State()
 
     def apply(self, meta: Meta, command: commands.AnyCommand) -> AnyReply:
-        """Apply one committed command. A repeated command gets its first reply and changes nothing.
+        """Apply one committed command. A duplicate gets the cached reply and changes nothing.
 
         Raises:
-            Exception: carrying out a decision failed. The state can no longer be trusted, so the member must stop.
+            Exception: an effect failed. The state can no longer be trusted, so the member must stop.
         """
         state = self._state
         state.index = meta.index
         state.now_ms = max(state.now_ms, meta.now_ms)
-        # A repeated tick does no harm. If it were remembered, an idle cluster would tick for ever to forget it.
+        # A duplicate tick is harmless. If its reply were cached, an idle cluster would tick forever to expire it.
         is_numbered = meta.origin != 0 and type(command) is not commands.Tick
         if is_numbered:
             first = state.requests.repeated(meta)
@@ -93,7 +93,7 @@ class StateMachine(StateReads):
         try:
             return _HANDLERS[type(command)](self._state, meta, command)
         except (MemoryError, RecursionError):
-            raise  # the cause is this member, not the command, so it is no reply
+            raise  # This error is local to the member, so it must not become a replicated reply.
         except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
             refused = Refused(Reason.INTERNAL, type(error).__name__)
             return lambda: self._count_internal(refused)
@@ -104,11 +104,11 @@ class StateMachine(StateReads):
 
     @property
     def version(self) -> int:
-        """Return the version of the state: which commands, fields and rules are in force."""
+        """Return the state version, which determines the commands, fields and rules that apply."""
         return self._state.version
 
     def take_losses(self) -> dict[Loss, int]:
-        """Return how many messages left their queues without an ack since the last call; for the member's log."""
+        """Return how many messages left their queues without an ack since the last call, for logging."""
         return self._state.losses.take()
 
     def dump(self) -> bytes:

@@ -14,13 +14,13 @@ from sybline.state_machine.replies import AnyReply
 
 
 class Meta(Struct, frozen=True):
-    """Facts about a log entry that apply may depend on."""
+    """The metadata of a log entry that apply may depend on."""
 
-    index: int  # Raft log index, strictly rising
+    index: int  # The Raft log index, strictly increasing.
     term: int
-    now_ms: int  # log time, stamped by the leader; handlers see it never go back
-    origin: int = 0  # the proposing process; 0: the command has no number and is not remembered
-    sequence: int = 0  # of the origin, rising
+    now_ms: int  # Log time, stamped by the leader. Handlers never see it decrease.
+    origin: int = 0  # The proposing process, or 0 if the command is not deduplicated.
+    sequence: int = 0  # Increases per origin.
     answered_below: int = 0  # the origin no longer waits for replies to smaller sequences
 
 

@@ -1,11 +1,11 @@
-"""Pages: how a state of any size is written to disk as of one moment while it goes on changing.
+"""Incremental, copy-on-write checkpoints: a state of any size is written as of one moment while it keeps changing.
 
-The state is cut into parts, and each part is written as one page. A part keeps the number of its page until it changes,
-so an unchanged part is never written again. A capture numbers the pages of all changed parts at once and encodes them
-later, slice by slice. A part that changes before its turn is encoded first. Page numbers belong to one member: no
-command depends on them.
+The state is divided into parts, and each part is written as one page. A part keeps its page number until it changes, so
+an unchanged part is never written again. A capture numbers the pages of all dirty parts at once and encodes them later,
+slice by slice. A part that changes before its turn is encoded first. Page numbers are local to a member, and no command
+depends on them.
 
-A `Table` is a dict whose rows are cut into such parts.
+A `Table` is a dict whose rows are divided into such parts.
 """
 
 from array import array
@@ -32,23 +32,23 @@ class Paged:
     __slots__ = ("capture", "page")
 
     def __init__(self) -> None:
-        self.page = 0  # number of the page that shows it as it is now; 0: there is none
+        self.page = 0  # The number of its current page, or 0 if the part is dirty.
         self.capture: Capture | None = None  # the capture that has numbered it and not encoded it yet
 
     def changes(self) -> None:
-        """Prepare for a change: the page will be out of date."""
+        """Mark the part as dirty before a change, saving it first if a capture still needs it."""
         if self.page:
             if self.capture is not None:
                 self.capture.save(self)
             self.page = 0
 
     def encode(self, capture: "Capture") -> bytes:
-        """Return the bytes of the page. Include the parts that the page leads to into the capture."""
+        """Return the bytes of the page, and add the parts that it references to the capture."""
         raise AssertionError(f"{type(self).__name__} has no page")
 
 
 def _cost(page: Page) -> int:
-    """Return what a page counts for in a slice. A small page takes time, too."""
+    """Return the cost of a page in a slice. Even a small page takes time."""
     return max(len(page.data), _PAGE_COST_BYTES)
 
 
@@ -60,12 +60,12 @@ class Capture:
         self._first_page = first_page
         self._root = b""
         self._needed = array(NUMBERS)
-        self._waiting: deque[Paged] = deque()  # parts whose turn comes; some are encoded already
+        self._waiting: deque[Paged] = deque()  # The parts to encode; some may be encoded already.
         self._left = 0  # parts in `_waiting` that are not encoded yet
         self._ready: list[Page] = []  # encoded and not collected
         self._numbered: list[Paged] = []
 
-    # --- taking the state in ---
+    # --- adding parts ---
     def include(self, part: Paged) -> int:
         """Return the number of a part's page. A part without a page gets a number and is encoded later."""
         if not part.page:
@@ -79,11 +79,11 @@ class Capture:
         return part.page
 
     def include_known(self, pages: "array[int]") -> None:
-        """Include the pages that an unchanged page leads to."""
+        """Include the pages that an unchanged page references."""
         self._needed.extend(pages)
 
     def set_root(self, root: bytes) -> None:
-        """Set the bytes that lead to all pages."""
+        """Set the root, which references all pages."""
         self._root = root
 
     def save(self, part: Paged) -> None:
@@ -93,9 +93,9 @@ class Capture:
         self._left -= 1
         self._ready.append(Page(number, part.encode(self)))
 
-    # --- giving it out ---
+    # --- collecting pages ---
     def collect(self, bytes_max: int) -> list[Page]:
-        """Return further new pages, until they are `bytes_max` or more."""
+        """Return the next new pages, stopping once they reach `bytes_max`."""
         ready, self._ready = self._ready, []
         left = bytes_max - sum(map(_cost, ready))
         while left > 0 and self._waiting:
@@ -114,7 +114,7 @@ class Capture:
         return not self._left and not self._ready
 
     def root(self) -> bytes:
-        """Return the bytes that lead to all pages."""
+        """Return the root, which references all pages."""
         return self._root
 
     def pages(self) -> "array[int]":
@@ -122,7 +122,7 @@ class Capture:
         return self._needed
 
     def end(self, *, saved: bool) -> None:
-        """Finish. `saved`: the new pages are durable. Otherwise their parts have no page again."""
+        """Finish the capture. Unless `saved` confirms that the new pages are durable, their parts become dirty again."""
         for part in self._numbered:
             if part.capture is self:
                 part.capture = None
@@ -134,12 +134,12 @@ class PageReader:
     """The pages of a checkpoint."""
 
     def __init__(self, read: Callable[[int], bytes], *, is_kept: bool) -> None:
-        """`is_kept`: the pages stay on disk under their numbers, so the next checkpoint may refer to them."""
+        """With `is_kept`, the pages stay on disk under their numbers, so the next checkpoint may reference them."""
         self.read = read
         self._is_kept = is_kept
 
     def adopt(self, part: Paged, number: int) -> None:
-        """Note that the part is as the page shows it."""
+        """Record that the part matches this page."""
         part.page = number if self._is_kept else 0
 
 
@@ -165,19 +165,19 @@ class _Rows(Paged, Generic[K, V]):
 
 
 class Table(Generic[K, V]):
-    """Rows in the order in which their keys came, like a dict. Call `changes` before a row is changed in place."""
+    """A dict in insertion order that is stored as pages. Call `changes` before modifying a row in place."""
 
     __slots__ = ("_chunk_of", "_chunks", "_numbers", "_rows_max", "encode_rows")
 
     def __init__(self, rows_max: int, encode_rows: Callable[[dict[K, V]], bytes]) -> None:
-        """`rows_max`: rows of one page. `encode_rows` returns the bytes of a page."""
+        """`rows_max` is the number of rows per page, and `encode_rows` returns the bytes of a page."""
         self.encode_rows = encode_rows
         self._rows_max = rows_max
         self._chunks: OrderedDict[int, _Rows[K, V]] = OrderedDict()
         self._numbers = 0
         self._chunk_of: dict[K, _Rows[K, V]] = {}
 
-    # --- asking ---
+    # --- queries ---
     def __len__(self) -> int:
         return len(self._chunk_of)
 
@@ -188,7 +188,7 @@ class Table(Generic[K, V]):
         return self._chunk_of[key].rows[key]
 
     def get(self, key: K) -> V | None:
-        """Return the value of a key; None: no such row."""
+        """Return the value of a key, or None."""
         chunk = self._chunk_of.get(key)
         return None if chunk is None else chunk.rows[key]
 
@@ -210,7 +210,7 @@ class Table(Generic[K, V]):
         """Return the first row."""
         return next(self.items(), None)
 
-    # --- changing ---
+    # --- mutations ---
     def changes(self, key: K) -> V:
         """Prepare for a change of this row's value, and return the value."""
         chunk = self._chunk_of[key]
@@ -218,7 +218,7 @@ class Table(Generic[K, V]):
         return chunk.rows[key]
 
     def put(self, key: K, value: V, *, alone: bool = False) -> None:
-        """Replace the value of a row, or add a row behind all others. `alone`: a new row has a page for itself."""
+        """Replace a row's value, or append a row. With `alone`, a new row gets its own page."""
         chunk = self._chunk_of.get(key)
         if chunk is None:
             last = self._last_chunk()
@@ -246,7 +246,7 @@ class Table(Generic[K, V]):
         return value
 
     def move_to_end(self, key: K, *, alone: bool = False) -> None:
-        """Put a row behind all others. `alone`: it is large and needs a page for itself, so that no page takes long."""
+        """Move a row to the end. With `alone`, a large row gets its own page, so that no page is slow to encode."""
         chunk = self._chunk_of[key]
         if len(chunk.rows) == 1 and (alone or self._rows_max == 1):
             self._chunks.move_to_end(chunk.number)  # the order of pages is stored outside them

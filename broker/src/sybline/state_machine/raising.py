@@ -7,7 +7,7 @@ from sybline.state_machine.state import State
 
 
 def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> Decision:
-    """Decide the next version; one that is in force already, as after a repeat by another leader, changes nothing."""
+    """Decide RaiseVersion. A version that is already reached, as when a new leader retries, changes nothing."""
     if command.version <= state.version:
         return Done(changed=False)
 

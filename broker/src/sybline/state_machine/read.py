@@ -1,6 +1,6 @@
-"""The reads of this member's state for other packages. They change nothing and write nothing to the log.
+"""Read-only queries of this member's state, for other packages.
 
-The answer may be outdated unless the caller has waited for a barrier. Answers are copies, never parts of the state.
+A result may be stale unless the caller has waited for a read barrier. Results are copies, never parts of the state.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,18 +31,18 @@ class QueueStats(Struct, frozen=True):
     size: int
     retry_limit: int
     max_bytes: int
-    dead_letters: str  # name of its dead-letter queue; "": none
-    owner: str  # the queue whose dead letters it takes; "": none
+    dead_letters: str  # The name of its dead-letter queue, or "".
+    owner: str  # The queue whose dead letters it receives, or "".
     keys: tuple[str, ...]  # sorted
     ready: int
     leased: int
     delayed: int
     parked: int
     bytes: int
-    consumers: int  # sessions that fetched here lately
-    oldest_ms: int | None  # when its oldest message entered, to the second; None: empty
+    consumers: int  # sessions that fetched here recently
+    oldest_ms: int | None  # When its oldest message entered, to the second, or None if it is empty.
     counters: QueueCounters
-    number: int = 0  # of this incarnation: a queue that is deleted and made again gets another one
+    number: int = 0  # Identifies this incarnation. A recreated queue gets a new number.
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
     declared: QueueConfig | None = None  # the limits that it was created with, if they have changed since
@@ -52,7 +52,7 @@ class Unacked(Struct, frozen=True):
     """The messages that one consumer leases in a queue."""
 
     consumer: bytes
-    user: str  # "": its session has been removed
+    user: str  # It is empty if the session was removed.
     messages: int
     since_ms: int  # when the oldest lease was granted; renewals do not count
 
@@ -62,11 +62,11 @@ class Credential(Struct, frozen=True):
 
     username: str
     password: PasswordHash
-    epoch: int  # an OpenSession or ChangePassword that names another one is refused
+    epoch: int  # An OpenSession or ChangePassword with another epoch is rejected.
 
 
 class StateReads:
-    """The reads. `StateMachine` inherits them and has the state."""
+    """The queries of `StateMachine`, which provides the state."""
 
     _state: State
 
@@ -87,7 +87,7 @@ class StateReads:
 
     @property
     def settings(self) -> CommonSettings:
-        """Return the settings of the cluster. Each change brings another object."""
+        """Return the cluster settings. Each change creates a new object."""
         return self._state.settings
 
     @property
@@ -96,11 +96,11 @@ class StateReads:
         return self._state.deleted_messages
 
     def reply_to(self, origin: int, sequence: int) -> AnyReply | None:
-        """Return the first reply of a request; None: not applied, or no longer kept."""
+        """Return the cached reply to a command, or None if it was not applied or the reply was evicted."""
         return self._state.requests.reply_to(origin, sequence)
 
     def next_due_ms(self) -> int | None:
-        """Return the log time at which a Tick has something to do; None: nothing waits for time."""
+        """Return the log time at which a Tick has work, or None if nothing is scheduled."""
         return expiry.next_due_ms(self._state)
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
@@ -114,10 +114,10 @@ class StateReads:
     def has_work(
         self, queue: str, consumer: bytes, now_ms: int | None = None, *, is_repeated: bool = False
     ) -> bool | None:
-        """Return whether a Checkout could lease or renew anything (Q-8); None: unknown queue.
+        """Return whether a Checkout could lease or renew anything (Q-8), or None if the queue is unknown.
 
-        `now_ms`: log time as this member estimates it. Without it, messages that are withheld from the consumer (N-6)
-        count, too. `is_repeated`: see `Checkout`.
+        `now_ms` is this member's estimate of log time. Without it, messages that are withheld from the consumer (N-6)
+        count too. For `is_repeated`, see `Checkout`.
         """
         found = self._state.queues.get(queue)
         if found is None:
@@ -131,16 +131,16 @@ class StateReads:
         return not all(piece.is_withheld_from(consumer, now_ms) for piece in found.returned)
 
     def ready_messages(self, queue: str) -> int | None:
-        """Return how many messages could be leased now; None: unknown queue."""
+        """Return how many messages could be leased now, or None if the queue is unknown."""
         found = self._state.queues.get(queue)
         return None if found is None else found.ready
 
     def dead_letters(
         self, queue: str, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, Facts]]:
-        """Return why messages are in a dead-letter queue, by the position of their delivery.
+        """Return the deliveries, and the dead-letter metadata by delivery position.
 
-        Deliveries come back cut, so that all messages of one became dead letters in the same way.
+        Deliveries are split so that all messages of one have the same metadata.
         """
         found = self._state.queues.get(queue)
         if found is None or not found.dead_letter_of or not len(found.moves):
@@ -157,7 +157,7 @@ class StateReads:
         return cut, reasons
 
     def reply_to_repeat(self, command: Enqueue) -> AnyReply | None:
-        """Return the reply to a publish whose idempotency key was used before (P-8); None: the key is new."""
+        """Return the reply to a publish whose idempotency key was used before (P-8), or None if the key is new."""
         return publishing.reply_to_repeat(self._state, command)
 
     def moved_before(self, command: Redrive) -> Moved | Refused:
@@ -169,12 +169,12 @@ class StateReads:
         return tuple(sorted(self._state.routing.keys))
 
     def queues_of(self, routing_key: str) -> tuple[str, ...] | None:
-        """Return the queues of a key in the order they were bound; None: unknown key."""
+        """Return the queues of a key in the order they were bound, or None if the key is unknown."""
         queues = self._state.routing.keys.get(routing_key)
         return None if queues is None else tuple(queue.name for queue in queues)
 
     def access_list(self, queue: str) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
-        """Return producers and consumers of a queue's access list, sorted; None: unknown queue."""
+        """Return producers and consumers of a queue's access list, sorted, or None if the queue is unknown."""
         found = self._state.queues.get(queue)
         if found is None:
             return None
@@ -202,14 +202,14 @@ class StateReads:
         return sum(queue.bytes for queue in self._state.queues.values())
 
     def queue(self, name: str) -> QueueStats | None:
-        """Return one queue; None: unknown."""
+        """Return one queue, or None if it is unknown."""
         found = self._state.queues.get(name)
         return None if found is None else _stats(found)
 
     def peek(self, queue: str, after: int, holder: bytes = b"") -> Iterator[Peeked]:
-        """Yield the messages of an existing queue whose key is above `after`. Read them before the next await.
+        """Yield the messages of an existing queue whose key is above `after`. Consume them before the next await.
 
-        `holder`: only those that this consumer leases.
+        With `holder`, only the messages that this consumer leases are yielded.
         """
         return peeking.peek(self._state.queues[queue], after, holder)
 
@@ -238,11 +238,11 @@ class StateReads:
     # --- accounts and sessions ---
     @property
     def is_bootstrapped(self) -> bool:
-        """Return whether the first administrator was ever created (U-1)."""
+        """Return whether the initial administrator was ever created (U-1)."""
         return self._state.accounts.is_bootstrapped
 
     def credential(self, username: str) -> Credential | None:
-        """Return a user's credential; None: unknown user."""
+        """Return a user's credential, or None if the user is unknown."""
         user = self._state.accounts.user(username)
         return None if user is None else _credential(user)
 
@@ -251,9 +251,9 @@ class StateReads:
         return map(_credential, self._state.accounts)
 
     def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
-        """Return the user and session of a live token (S-2); None: there is none.
+        """Return the user and session of a valid token (S-2), or None.
 
-        `user`: the name that came with the token; None: the token came alone.
+        `user` is the name that came with the token, or None if the token came alone.
         """
         session = self._state.sessions.of_token(token_hash)
         if session is None or session.tokens[token_hash] <= self._state.now_ms:
@@ -263,11 +263,11 @@ class StateReads:
         return Caller(session.user, session.consumer)
 
     def next_begin_ms(self) -> int:
-        """Return when a session begins that is kept outside the log. Ask before the password is checked."""
+        """Return the start time for an external session. Call this before the password is checked."""
         return self._state.outside.next_begin_ms(self._state.now_ms)
 
     def password_caller(self, credential: Credential) -> Caller | None:
-        """Return the caller of a user's requests that have its password and no token; None: there is none left."""
+        """Return the caller for requests with a password and no token, or None if all its ids are revoked."""
         consumer = self._state.outside.password_consumer(credential.username, credential.epoch)
         return None if consumer is None else Caller(credential.username, consumer)
 
@@ -276,7 +276,7 @@ class StateReads:
         return access.authenticate(self._state, caller) is None
 
     def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Refused | None:
-        """Return why the caller may not do this; None: it may, as things are. Apply asks again (A-3)."""
+        """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
         return access.authorise(self._state, caller, action, entities)
 
     def has_created(self, caller: Caller, username: str) -> bool:
@@ -286,11 +286,11 @@ class StateReads:
         return operations.did(caller.consumer, operation, self._state.now_ms)
 
     def permits(self, user: str, action: Action, entity: str = "") -> bool:
-        """Return whether the roles of an existing user allow this; without an entity: on anything at all."""
+        """Return whether an existing user's roles allow the action on `entity`, or on any entity if that is ""."""
         return access.permits(self._state, user, action, entity)
 
     def explain(self, user: str, action: Action, entity: str) -> Denial | None:
-        """Return why an existing user may not do this; None: it may."""
+        """Return why an existing user is denied the action, or None if it is allowed."""
         return listing.explain(self._state, user, action, entity)
 
     def users(self) -> Iterator[ListedUser]:
@@ -302,7 +302,7 @@ class StateReads:
         return listing.roles(self._state)
 
     def permissions_of(self, user: str) -> tuple[Permission, ...]:
-        """Return what the roles of an existing user say together, one permission for each action."""
+        """Return the merged permissions of an existing user's roles, one per action."""
         return listing.joined_permissions(self._state, user)
 
     def sessions(self, user: str = "") -> Iterator[ListedSession]:
@@ -310,7 +310,7 @@ class StateReads:
         return listing.sessions(self._state, user)
 
     def token_until_ms(self, token_hash: bytes) -> int:
-        """Return the log time at which a live token ends."""
+        """Return the log time at which a valid token expires."""
         session = self._state.sessions.of_token(token_hash)
         return 0 if session is None else session.tokens[token_hash]
 
@@ -327,7 +327,7 @@ class StateReads:
         return tuple(sorted(self._state.accounts.role_names()))
 
     def roles_of(self, user: str) -> tuple[str, ...] | None:
-        """Return the names of a user's roles, sorted; None: unknown user."""
+        """Return the names of a user's roles, sorted, or None if the user is unknown."""
         found = self._state.accounts.user(user)
         return None if found is None else tuple(sorted(found.roles))
 

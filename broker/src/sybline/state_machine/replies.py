@@ -1,7 +1,7 @@
-"""The replies to commands: data only. They are part of the state, so a repeated command gets its first reply (P-9).
+"""The replies to commands, as plain data. They are cached in the state, so a duplicate gets the same reply (P-9).
 
-A refusal has a reason and the values for its text. The API writes the text (`api/refusals.py`), so the wording can
-change without changing the state.
+A rejection has a reason and the values for its text. The API writes the text, so the wording can change without
+changing the state.
 """
 
 from enum import StrEnum
@@ -11,9 +11,9 @@ from sybline.state_machine.versions import Stored
 
 
 class Reason(StrEnum):
-    """Why a command was refused. Stored in checkpoints: a value never changes its meaning.
+    """Why a command was rejected. The values are stored in checkpoints and never change meaning.
 
-    In parentheses: what `Refused.subject` and `Refused.values` hold.
+    The comments in parentheses say what `Refused.subject` and `Refused.values` hold.
     """
 
     # caller
@@ -63,7 +63,7 @@ class Reply(Stored, frozen=True):
 
 
 class Refused(Reply, frozen=True, tag=0):
-    """Nothing has changed (G-5)."""
+    """The command was rejected, and nothing has changed (G-5)."""
 
     reason: Reason
     subject: str = ""
@@ -71,7 +71,7 @@ class Refused(Reply, frozen=True, tag=0):
 
 
 class Done(Reply, frozen=True, tag=1):
-    """The state is as the command asked for. `changed` is false if it was so before."""
+    """The command succeeded. `changed` is false if the state was already as requested."""
 
     changed: bool = True
 
@@ -88,11 +88,11 @@ class KeyRefused(Stored, frozen=True):
 
     key_number: int  # index into `Enqueue.routing_keys`
     refused: Refused
-    stored: int = 0  # of its messages, the first ones: so many found room
+    stored: int = 0  # The number of leading messages that did fit.
 
 
 class PartlyEnqueued(Reply, frozen=True, tag=7):
-    """The frame is stored but for messages of some routing keys."""
+    """The frame is stored, except for messages of some routing keys."""
 
     index: int
     keys: tuple[KeyRefused, ...]
@@ -119,14 +119,14 @@ class SettleFailure(Stored, frozen=True):
 
 
 class Settled(Reply, frozen=True, tag=4):
-    """Settle, Return, Discard: how many messages were settled, repeats included, and which could not be (B-4)."""
+    """The reply to an ack, nack or reject: how many messages succeeded, with duplicates, and which failed (B-4)."""
 
     settled: int
     failed: tuple[SettleFailure, ...] = ()
 
 
 class Moved(Reply, frozen=True, tag=5):
-    """Purge, Redrive: number of messages removed or moved."""
+    """The reply to Purge or Redrive: the number of messages removed or moved."""
 
     count: int
 

@@ -1,12 +1,12 @@
-"""How runs of messages tell sizes: one for all messages, or each its own, as real traffic has them.
+"""How a run encodes message sizes: one size for all messages, or one per message.
 
-A size with the bit OWN_SIZES stands for messages whose sizes are in a column beside the run. Its other bits are their
-average, for estimates.
+A size with the OWN_SIZES bit means that the sizes are in a column beside the run. Its other bits hold their average,
+for estimates.
 """
 
 from typing import Final
 
-OWN_SIZES: Final = 1 << 31  # above every size of a body
+OWN_SIZES: Final = 1 << 31  # Larger than any body size.
 
 
 def has_own_sizes(size_bytes: int) -> bool:

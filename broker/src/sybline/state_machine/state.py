@@ -1,6 +1,6 @@
-"""The replicated state as plain data: what every rule is given, reads and changes.
+"""The replicated state as plain data, which every rule reads and changes.
 
-Owns the log clock, the settings, the accounts, the sessions, the queues and the memories of repeats. Holds no rules.
+It holds the log clock, the settings, the accounts, the sessions, the queues and the deduplication tables, but no rules.
 """
 
 from collections.abc import Iterable
@@ -21,14 +21,14 @@ from sybline.state_machine.repeats.requests import Requests
 from sybline.state_machine.repeats.retries import Retries
 
 _STALE_DUES: Final = 1024
-_LOSSES_MAX: Final = 1_000  # distinct ones between two lines in the log
+_LOSSES_MAX: Final = 1_000  # The most distinct losses between two log lines.
 QUEUE_DELETED: Final = "queue_deleted"
 
 
 class Dues:
-    """When a tick must look at which holding: a heap with the `due_ms` of each holding, and outdated entries.
+    """Schedules lease expiry: a heap with the `due_ms` of each holding, plus stale entries.
 
-    An entry counts only if its holding has the same `due_ms`. So the heap is not part of a checkpoint.
+    An entry counts only if its holding has the same `due_ms`, so the heap is not part of a checkpoint.
     """
 
     __slots__ = ("_heap",)
@@ -37,7 +37,7 @@ class Dues:
         self._heap: list[tuple[int, int, bytes]] = []
 
     def add(self, due_ms: int, queue: Queue, consumer: bytes) -> None:
-        """Note when the consumer's holding is due."""
+        """Record when the consumer's holding is due."""
         heappush(self._heap, (due_ms, queue.number, consumer))
 
     def first(self, numbers: dict[int, Queue]) -> tuple[int, Queue, bytes] | None:
@@ -53,14 +53,14 @@ class Dues:
         return None
 
     def rebuild(self, queues: Iterable[Queue]) -> None:
-        """Start again from the holdings of the queues."""
+        """Rebuild the heap from the holdings of the queues."""
         self._heap = [
             (holding.due_ms, queue.number, consumer) for queue in queues for consumer, holding in queue.holdings.items()
         ]
         heapify(self._heap)
 
     def compact(self, queues: Iterable[Queue], holdings: int) -> None:
-        """Drop the outdated entries when there are more of them than of the others."""
+        """Rebuild the heap when most of its entries are stale."""
         if len(self._heap) > 2 * holdings + _STALE_DUES:
             self.rebuild(queues)
 
@@ -70,13 +70,13 @@ class Loss(NamedTuple):
 
     queue: str
     reason: str
-    moved_to: str = ""  # the dead-letter queue; "": the messages are gone
+    moved_to: str = ""  # The dead-letter queue, or "" if the messages were dropped.
 
 
 class Losses:
-    """How many messages left their queues without an ack since the member has last written that to its log.
+    """Counts the messages that left their queues without an ack since the member last logged them.
 
-    Not part of a checkpoint, and no decision depends on it.
+    It is not part of a checkpoint, and no decision depends on it.
     """
 
     __slots__ = ("_messages",)
@@ -85,13 +85,13 @@ class Losses:
         self._messages: dict[Loss, int] = {}
 
     def add(self, loss: Loss, messages: int) -> None:
-        """Count messages. If there are losses of too many queues, those of the last ones are added up."""
+        """Count messages. Beyond the limit of distinct losses, further queues are counted together."""
         if loss not in self._messages and len(self._messages) >= _LOSSES_MAX:
             loss = Loss("", loss.reason)
         self._messages[loss] = self._messages.get(loss, 0) + messages
 
     def take(self) -> dict[Loss, int]:
-        """Return the numbers and begin again."""
+        """Return the counts and reset them."""
         taken, self._messages = self._messages, {}
         return taken
 
@@ -128,7 +128,7 @@ class State:
     def __init__(self) -> None:
         self.index = 0  # of the entry being applied, or applied last
         self.now_ms = 0  # log time, never goes back
-        self.version = versions.FIRST  # of the commands, fields and rules in force; never goes back
+        self.version = versions.FIRST  # The state version, which never decreases.
         self.settings = CommonSettings()
         self.accounts = Accounts()
         self.sessions = Sessions()
@@ -159,7 +159,7 @@ class State:
         return queue
 
     def remove_queue(self, queue: Queue) -> None:
-        """Forget a queue that has no binding and no holding any more."""
+        """Remove a queue that has no binding and no holding any more."""
         self.deleted_messages += queue.total
         if queue.total:
             self.losses.add(Loss(queue.name, QUEUE_DELETED), queue.total)

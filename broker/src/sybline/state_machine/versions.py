@@ -1,9 +1,9 @@
-"""The version of the replicated state: which commands, fields and rules all members of a cluster know.
+"""The version of the replicated state: which commands, fields and rules all members of a cluster support.
 
-Every member applies the same log, so all of them must understand each entry in the same way. The version is a number in
-the state. It begins at FIRST and rises by a `RaiseVersion` in the log, which the leader proposes only once every voter
-and learner has said that it knows the next version. A new command, field or rule is used from its version on, never
-before. `docs/internals/state-machine.md` lists what each version brought and says how to add to it.
+Every member applies the same log, so all must interpret each entry alike. The version is a number in the state. It
+starts at FIRST and is raised by a `RaiseVersion` entry, which the leader proposes only once every voter and learner has
+announced support. A new command, field or rule is never used before its version. `docs/internals/state-machine.md`
+lists the changes of each version and explains how to add one.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from msgspec import Struct, structs
 
-FIRST: Final = 1  # of the first release, whose members say nothing of versions
+FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
 KNOWN: Final = 2  # the newest version that this program knows
 
 
@@ -25,15 +25,15 @@ def too_old(version: int) -> str:
 
 
 class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """Base of all structures in the log or in a checkpoint. They grow by fields at their end, each with a default.
+    """The base of all structures in the log or in a checkpoint. They grow by trailing fields with defaults.
 
-    A field with its default is not written as long as no later field differs from its own. So what a program writes is
-    known to every program of the state's version. A field that this program does not know is an error, never dropped.
-    Structures within another one do not grow: the outer one gets the field.
+    Trailing fields that have their default are not written, so every program of the state's version can read the
+    result. An unknown field is an error and is never dropped. Nested structures do not grow; add the field to the outer
+    one.
     """
 
-    since: ClassVar[int] = FIRST  # the state's version from which on this may be written
-    fields_since: ClassVar[Mapping[str, int]] = {}  # the same for the fields that came later
+    since: ClassVar[int] = FIRST  # The state version from which this may be written.
+    fields_since: ClassVar[Mapping[str, int]] = {}  # The same for fields that were added later.
 
 
 def needed_by(value: Stored) -> int:

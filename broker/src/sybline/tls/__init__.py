@@ -1,6 +1,7 @@
-"""TLS of the three listeners: files are read, tried out before they are used, and replaced while the member runs.
+"""TLS for all listeners: certificate files are validated before use, and reloaded while the member runs.
 
-`files` reads the files, `certificates` parses them, `material` builds contexts and rehearses a handshake, `store` keeps
-the last good material of one usage, `peers` and `grpc_credentials` hand it to the listeners, `member_tls` puts these
-parts together. `issuing` makes a CA and certificates for local use. A certificate never stands for a user.
+`files` reads the files and `certificates` parses them. `material` builds contexts and runs a test handshake. `store`
+keeps the last valid material for clients or for peers, `peers` and `grpc_credentials` pass it to the listeners, and
+`member_tls` combines these parts. `issuing` creates a CA and certificates for local use. A certificate never
+authenticates a user.
 """

@@ -1,8 +1,8 @@
-"""Certificates and keys in PEM: parsed, checked, and encoded again. A refusal is one line that names the file.
+"""Parses, validates and re-encodes PEM certificates and keys. Each error is one line that names the file.
 
-TLS libraries differ in what they take for PEM: a byte order mark or an indented line stops one and not another. So no
-library ever gets the bytes of a file. It gets what was parsed here, in the plain form that `encode_certificates` and
-`encode_key` write. Only this module handles the exceptions of the parser.
+TLS libraries differ in what they accept as PEM: a byte order mark or an indented line breaks some of them. So no
+library gets the bytes of a file, only the normalised form that `encode_certificates` and `encode_key` write. Only this
+module handles the parser's exceptions.
 """
 
 from collections.abc import Iterable
@@ -35,7 +35,7 @@ _PARSE_ERRORS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class CertificateFacts:
-    """The facts of a certificate that logs, metrics and checks use."""
+    """The certificate fields that logs, metrics and checks use."""
 
     serial: str  # hexadecimal, as `openssl x509 -serial` shows it
     subject: str
@@ -65,10 +65,10 @@ def encode_certificates(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def describe(certificate: x509.Certificate, path: Path) -> CertificateFacts:
-    """Return the facts of a certificate.
+    """Return the fields of a certificate.
 
     Raises:
-        BadMaterial: one of these facts is damaged.
+        BadMaterial: one of them is damaged.
     """
     try:
         return CertificateFacts(
@@ -83,7 +83,7 @@ def describe(certificate: x509.Certificate, path: Path) -> CertificateFacts:
 
 
 def check_validity(facts: CertificateFacts, now_s: float, path: Path) -> None:
-    """Refuse a certificate that is not valid yet, or has expired.
+    """Check that a certificate is already valid and has not expired.
 
     Raises:
         BadMaterial: the certificate is not valid at `now_s`.
@@ -95,7 +95,7 @@ def check_validity(facts: CertificateFacts, now_s: float, path: Path) -> None:
 
 
 def check_signs(certificate: x509.Certificate, path: Path) -> None:
-    """Refuse a certificate whose key gRPC cannot sign with, although OpenSSL can. A CA may have such a key.
+    """Check that gRPC can sign with a certificate's key. OpenSSL accepts more, and a CA may have such a key.
 
     Raises:
         BadMaterial: gRPC cannot use the key.
@@ -109,10 +109,10 @@ def check_signs(certificate: x509.Certificate, path: Path) -> None:
 
 
 def check_is_ca(certificate: x509.Certificate, path: Path) -> None:
-    """Refuse a certificate that may not sign others (RFC 5280, 4.2.1.3 and 4.2.1.9): no client would accept them.
+    """Check that a certificate may sign others (RFC 5280, 4.2.1.3 and 4.2.1.9), or no client would accept them.
 
     Raises:
-        BadMaterial: the certificate is not a CA's.
+        BadMaterial: it is not a CA certificate.
     """
     if certificate.version is x509.Version.v1 and certificate.issuer == certificate.subject:
         return  # such old roots have no extensions, and OpenSSL accepts them

@@ -1,4 +1,4 @@
-"""The files of one usage of TLS, read as bytes. `certificates` parses them."""
+"""Reads the TLS files for clients or for peers as bytes. `certificates` parses them."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,29 +21,29 @@ class BadMaterial(BadContent):
 
 
 class Refusals:
-    """Collects the faults of files, so that a person learns of all at once.
+    """Collects the errors of several checks, so that all are reported at once.
 
-    Each check has a `with` block of its own, which ends quietly. `check` raises what the blocks before it refused.
+    Each check runs in its own `with` block, which suppresses BadMaterial. `check` raises the collected errors.
     """
 
     def __init__(self) -> None:
-        self._texts: dict[str, None] = {}  # each once: two usages may share a file
+        self._texts: dict[str, None] = {}  # Deduplicated, because clients and peers may share a file.
 
     def __enter__(self) -> None:
         """Begin a check."""
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Take note of a refusal."""
+        """Record and suppress a BadMaterial error."""
         if not isinstance(error, BadMaterial):
             return False
         self._texts.update(dict.fromkeys(error.texts))
         return True
 
     def check(self) -> None:
-        """Return if nothing was refused.
+        """Raise the collected errors, if any.
 
         Raises:
-            BadMaterial: it has the texts of all refusals.
+            BadMaterial: it has the texts of all errors.
         """
         if self._texts:
             raise BadMaterial(*self._texts)
@@ -55,8 +55,8 @@ class TlsFiles:
 
     certificate: Path
     key: Path
-    ca: Path  # the CAs that the certificate comes from
-    trusted: Path  # the CAs that the other side's certificate may come from
+    ca: Path  # The CAs that issued the certificate.
+    trusted: Path  # The CAs that verify the other side.
 
 
 @dataclass(frozen=True, slots=True)

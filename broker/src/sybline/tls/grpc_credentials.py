@@ -26,7 +26,7 @@ class _Fetcher:
 
 
 def server_credentials(store: TlsStore, *, require_client_certificate: bool) -> grpc.ServerCredentials:
-    """Return credentials that follow the store. gRPC speaks TLS 1.2 and 1.3.
+    """Return credentials that reload from the store. gRPC supports TLS 1.2 and 1.3.
 
     gRPC for Python either requires client certificates or does not ask for them.
     """

@@ -1,8 +1,8 @@
-"""Makes a CA and certificates for local use, as files, for `sybline tls init` and `sybline dev --tls`.
+"""Writes a CA and certificates for local use, for `sybline tls init` and `sybline dev --tls`.
 
-An existing key stays. A certificate is signed again, for the same key, if it ends soon, has other names than the plan,
-or comes from another CA. So a second run changes nothing. A run some months later renews the certificates, and running
-members load them by themselves.
+Existing keys are kept. A certificate is reissued for the same key if it expires soon, has other names than the plan, or
+has another issuer. So a second run changes nothing, and a run some months later renews the certificates, which running
+members then reload.
 """
 
 import os
@@ -48,8 +48,8 @@ class IssuePlan:
     directory: Path
     members: int
     hosts: Sequence[str]  # names and addresses in every member's certificate
-    identity: str  # the URI that makes a certificate a member's
-    days: int  # until certificates of members and clients end
+    identity: str  # The URI SAN that identifies a member certificate.
+    days: int  # The lifetime of member and client certificates.
 
     def member_directory(self, member: int) -> Path:
         """Return the directory of a member's files, for its setting `tls.directory`."""
@@ -57,10 +57,10 @@ class IssuePlan:
 
 
 class Issuer:
-    """Makes the files that are missing or no longer fit. `written` and `kept` list them afterwards."""
+    """Writes the files that are missing or outdated. `written` and `kept` list them afterwards."""
 
     def __init__(self, clock: Clock, *, force: bool = False) -> None:
-        """`clock` says when certificates begin; `force` replaces everything, keys too."""
+        """`clock` sets the start of validity. `force` replaces everything, including keys."""
         self._now = datetime.fromtimestamp(clock.wall_ms() / 1000, UTC)
         self._force = force
         self.written: list[Path] = []
@@ -85,7 +85,7 @@ class Issuer:
         self._pair(plan.directory / CLIENT_DIRECTORY, client, authority)
 
     def _check_ca_key(self, directory: Path) -> None:
-        """Refuse to replace a CA whose key is missing: it may be kept elsewhere."""
+        """Fail instead of replacing a CA whose key is missing, because the key may be kept elsewhere."""
         key, certificate = directory / CA_KEY_NAME, directory / CA_NAME
         if not self._force and certificate.exists() and not key.exists():
             raise BadMaterial(
@@ -146,7 +146,7 @@ class Issuer:
         )
 
     def _write(self, path: Path, content: bytes, mode: int) -> None:
-        """Put a whole file in place at once. A file that already has this content stays untouched."""
+        """Write a file atomically, unless it already has this content."""
         if path.exists() and path.read_bytes() == content:
             return
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,7 @@
-"""Builds the contexts that handshakes need, and tries them out against each other before they are used.
+"""Builds TLS contexts, and tests them against each other before they are used.
 
-The rehearsal is a whole handshake in memory. So this module refuses what the other members would refuse: a foreign CA,
-a purpose that does not fit, a chain with a gap. A context never changes after it was built.
+The test is a full handshake in memory, so this module rejects what other members would reject: a foreign CA, a wrong
+key usage, or an incomplete chain. A context never changes after it is built.
 """
 
 import os
@@ -36,8 +36,8 @@ class Usage:
 
     name: Literal["clients", "peers"]  # in logs and metrics
     minimum: ssl.TLSVersion
-    verify: ssl.VerifyMode  # of the other side, when this one listens
-    identities: tuple[str, ...] = ()  # URIs: the certificate must carry one of them; (): any certificate will do
+    verify: ssl.VerifyMode  # How a listener verifies the other side.
+    identities: tuple[str, ...] = ()  # The certificate must carry one of these URIs, if any are given.
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Material:
 
 
 def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> Material:
-    """Return usable material. `pem` is the content of the files; `files` only names them in refusals.
+    """Return validated material. `pem` is the content of the files; `files` only names them in errors.
 
     Raises:
         BadMaterial: the content cannot be used; the texts name each file and the reason.
@@ -128,11 +128,11 @@ def _context(protocol: int, pem: Pem, trusted: Sequence[x509.Certificate], usage
 
 
 def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """Give a context a certificate and its plain key, both PEM.
+    """Load a certificate and its unencrypted key, both PEM, into a context.
 
     Raises:
-        ssl.SSLError: OpenSSL refuses the pair.
-        OSError: the system has no memory or no open file left for it.
+        ssl.SSLError: OpenSSL rejects the pair.
+        OSError: the system is out of memory or file descriptors.
     """
     with _as_file(key + certificate) as path:
         context.load_cert_chain(path)
@@ -140,7 +140,7 @@ def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
 
 @contextmanager
 def _as_file(content: bytes) -> Iterator[str]:
-    """Lend content as a file: OpenSSL reads keys only from files. On Linux the file is in memory, not on disk."""
+    """Expose content as a temporary file, because OpenSSL reads keys only from files. On Linux it stays in memory."""
     if hasattr(os, "memfd_create"):
         with os.fdopen(os.memfd_create("tls-pair"), "wb") as file:
             file.write(content)
@@ -153,9 +153,9 @@ def _as_file(content: bytes) -> Iterator[str]:
             yield file.name
 
 
-# --- rehearsal ---
+# --- test handshake ---
 def _rehearse(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
-    """Let the material shake hands with itself, in the roles that it will have.
+    """Run a handshake of the material with itself, in the roles that it will have.
 
     Raises:
         ssl.SSLError: the handshake fails.

@@ -79,7 +79,7 @@ class MemberTls:
             self._watch.cancel()
 
     def check_now(self) -> None:
-        """Let the files be checked at once."""
+        """Check the files at once."""
         self._pause.end()
 
     async def _keep_fresh(self) -> None:

@@ -1,8 +1,8 @@
-"""A member's certificate is known by its CA and by a URI that names the cluster (wire contract §13).
+"""Identifies a member's certificate by its CA and by a URI that names the cluster (wire contract §13).
 
-A CA may also sign clients, and members of other clusters. So every member's certificate carries the URI of its cluster,
-and both sides of a connection look for it before they send anything. The URI does not name the member, because a member
-draws its id when it joins, after its certificate was made.
+A CA may also sign clients, and members of other clusters. So every member certificate carries the URI of its cluster,
+and both sides check it before they send anything. The URI does not name the member, because a member gets its id when
+it joins, after its certificate was issued.
 """
 
 import re
@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from sybline.tls.store import TlsStore
 
-# Between the dots of a host name. Go's TLS refuses a whole certificate if the host of a URI in it has an empty label.
-# Some of its releases also refuse labels of more than 63 characters.
+# One label of a host name. Go's TLS rejects a certificate if the host of a URI in it has an empty label. Some of its
+# releases also reject labels of more than 63 characters.
 _LABEL: Final = re.compile(r"[^.]{1,63}")
 
 
@@ -38,7 +38,7 @@ class PeerTls:
     """TLS between members; the transport's `PeerSecurity`."""
 
     def __init__(self, store: TlsStore, identities: tuple[str, ...]) -> None:
-        """`identities`: URIs, one of which is in every member's certificate; the first is named in refusals."""
+        """Every member certificate carries one of the `identities`. Errors name the first."""
         self._store = store
         self._identities = identities
 
@@ -51,7 +51,7 @@ class PeerTls:
         return self._store.material.dialling
 
     def refusal(self, certificate: Mapping[str, Any] | None) -> str:
-        """Return why the other side's certificate is not a member's; "": it is one.
+        """Return why the other side's certificate is not a member's, or "" if it is.
 
         `certificate` is what `ssl` returns for a certificate that it has verified.
         """

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-_CLOCK_SKEW: Final = timedelta(minutes=5)  # clients whose clock is behind see new certificates, too
+_CLOCK_SKEW: Final = timedelta(minutes=5)  # Backdating lets clients with a slow clock accept new certificates.
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +33,12 @@ class LeafPlan:
 
     common_name: str
     names: x509.SubjectAlternativeName | None
-    ends: datetime  # or when its CA ends, if that is sooner
+    ends: datetime  # The expiry, capped at that of the CA.
     is_server: bool
 
 
 def make_key() -> ec.EllipticCurvePrivateKey:
-    """Return a new P-256 key: a handshake with it costs least."""
+    """Return a new P-256 key, which has the cheapest handshake."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
@@ -82,7 +82,7 @@ def subject_names(hosts: Iterable[str], uri: str) -> x509.SubjectAlternativeName
 
 
 def names_of(certificate: x509.Certificate) -> x509.SubjectAlternativeName | None:
-    """Return the alternative names in a certificate; None: it has none."""
+    """Return the alternative names in a certificate, or None if it has none."""
     try:
         return certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:

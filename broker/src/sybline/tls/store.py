@@ -1,4 +1,4 @@
-"""The last good material of one usage. It stays in use while the files hold something that cannot be used.
+"""Holds the last valid TLS material for clients or for peers. It stays in use while the files are invalid.
 
 `check` runs in a thread, one call at a time. The listeners read `material` from the loop and from gRPC's threads.
 """
@@ -15,7 +15,7 @@ log = structlog.get_logger(__name__)
 
 
 class TlsStore:
-    """Keeps the last good material of one usage, and replaces it when the files change. Call `load` first."""
+    """Holds the last valid material, and reloads it when the files change. Call `load` first."""
 
     def __init__(self, files: TlsFiles, usage: Usage, clock: Clock) -> None:
         self._paths = files
@@ -41,12 +41,12 @@ class TlsStore:
 
     @property
     def refused(self) -> int:
-        """Return how often changed files were refused."""
+        """Return how often changed files were rejected."""
         return self._watched.refused
 
     @property
     def left_s(self) -> float:
-        """Return how long the certificate is still valid; below 0: it has ended."""
+        """Return the seconds until the certificate expires, which are negative once it has."""
         return self.material.certificate.not_after_s - self._clock.wall_ms() / 1000
 
     @property
@@ -66,7 +66,7 @@ class TlsStore:
         self._log("tls_material_loaded")
 
     def check(self) -> None:
-        """Use the content of the files if it changed and is good. Otherwise keep the material, and log why."""
+        """Reload the files if they changed and are valid. Otherwise keep the material, and log why."""
         if self._watched.check():
             self._warned_s = float("-inf")
             self._log("tls_material_replaced")

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Final
 
 LISTEN_BACKLOG: Final = 64
-ACCEPTS_PER_TURN_MAX = LISTEN_BACKLOG  # in one turn of the event loop
-RETRY_S = 0.2  # after an error, such as too many open files
+ACCEPTS_PER_TURN_MAX = LISTEN_BACKLOG  # The most connections accepted per event loop turn.
+RETRY_S = 0.2  # The pause after an error, such as too many open files.
 NO_ROOM_RETRY_S: Final = 0.01
 EVERY_ADDRESS: Final = ("", "0.0.0.0", "::")  # noqa: S104 - the values that settings may have
 
@@ -33,7 +33,7 @@ def listen(host: str, port: int, *, purpose: str, backlog: int = LISTEN_BACKLOG)
     except OSError as error:
         text = f"cannot listen for {purpose} on {host} port {port}: {error.strerror}"
         raise OSError(error.errno, text) from error
-    # Connections inherit this. Otherwise the second part of an answer waits up to 40 ms for the ACK of the first.
+    # Connections inherit this. Otherwise the second part of a response waits up to 40 ms for the first ACK.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     listener.setblocking(False)
     return listener
@@ -50,10 +50,10 @@ class Acceptor:
         failed: Callable[[OSError], None],
         has_room: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`accepted` gets each connection and must close it.
+        """Start accepting. `accepted` receives each connection and must close it.
 
-        `failed` is told of an error; accepting goes on after it. While `has_room` returns False, new connections
-        wait in the backlog.
+        `failed` is called with each error, after which accepting continues. While `has_room` returns False, new
+        connections wait in the backlog.
         """
         self._listener = listener
         self._accepted = accepted
@@ -69,7 +69,7 @@ class Acceptor:
         return int(self._listener.getsockname()[1])
 
     def close(self) -> None:
-        """Stop accepting; may be called again."""
+        """Stop accepting. This is idempotent."""
         if self._listener.fileno() < 0:
             return
         if self._retry is not None:

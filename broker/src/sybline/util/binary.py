@@ -1,4 +1,4 @@
-"""The whole numbers of protobuf's wire format: seven bits a byte, the lowest first."""
+"""Binary helpers: protobuf varints, little-endian integer columns, and coalescing of small buffers."""
 
 import sys
 from array import array
@@ -10,7 +10,7 @@ _BYTES_MAX: Final = 10
 
 
 def encode_varint(value: int) -> bytes:
-    """Return a number that is not negative."""
+    """Encode a non-negative integer with seven bits per byte, the lowest first."""
     parts = bytearray()
     while value > 127:
         parts.append(value & 127 | 128)
@@ -20,7 +20,7 @@ def encode_varint(value: int) -> bytes:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return a number and where it ends; behind the data, if it is cut off or too long."""
+    """Return a varint and its end offset. The offset is past the data if the varint is truncated or too long."""
     value = 0
     for place, byte in enumerate(data[at : at + _BYTES_MAX]):
         value |= (byte & 127) << 7 * place
@@ -29,7 +29,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     return 0, len(data) + 1
 
 
-# Columns of numbers as bytes: little-endian, the same on every machine.
+# The `array` type codes of columns, which are stored little-endian on every machine.
 
 KEYS: Final = "Q"  # 8 bytes
 NUMBERS: Final = "I"  # 4 bytes
@@ -53,9 +53,7 @@ def column_from(typecode: str, data: bytes) -> "array[int]":
     return column
 
 
-# Parts of one write. Small ones are joined, because copying them takes less time than to pass each to the system.
-
-JOIN_BYTES: Final = 32 * 1024  # a smaller part is copied
+JOIN_BYTES: Final = 32 * 1024  # Copying a smaller buffer is faster than passing it to the kernel separately.
 
 
 def join_small(parts: Sequence[bytes]) -> list[bytes]:

@@ -1,7 +1,8 @@
-"""Ends the process of a broken member: the edge around everything that replication does on the loop (C-8).
+"""Fail-stop handling: an unexpected error ends the member's process (C-8).
 
-If a callback raises an error, even a FailStop, asyncio logs it and goes on. So each callback of replication runs inside
-this edge, which ends the process instead. It is a context manager without `except`: it handles no error.
+asyncio logs an error from a callback, even a FailStop, and carries on. So every replication callback runs inside a
+`FailStopEdge`, which exits instead. `supervise` does the same for a background task that must run until it is
+cancelled: the process exits if the task raises or returns.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from sybline.errors import DISK_ADVICE, FailStop
 
 log = structlog.get_logger(__name__)
 
-EXIT_CODE = 70  # EX_SOFTWARE: tells a supervisor that this was a decision, not a crash
+EXIT_CODE = 70  # EX_SOFTWARE shows a supervisor that the exit was deliberate.
 LAST_WORDS_S = 2.0
 Die = Callable[[str], None]
 _NOT_OURS = (KeyboardInterrupt, SystemExit, asyncio.CancelledError)
@@ -27,7 +28,7 @@ _NOT_OURS = (KeyboardInterrupt, SystemExit, asyncio.CancelledError)
 
 def end_process(reason: str) -> None:
     """Log the reason in one line and end the process. No handler runs, and nothing more is written."""
-    # In a thread, because a write to a console without a reader may block for ever.
+    # Log in a thread, because a write to a console without a reader may block forever.
     words = threading.Thread(target=log.critical, args=("member_stops",), kwargs={"reason": reason}, daemon=True)
     try:
         words.start()
@@ -40,7 +41,7 @@ class FailStopEdge:
     """`with edge:` ends the member if the block raises an error. `is_broken` is then true, which only tests see."""
 
     def __init__(self, die: Die, *, describe: Callable[[], str] = str) -> None:
-        """`describe` returns what the member was doing, for the log; "": nothing in particular."""
+        """`describe` returns what the member was doing, for the log, or "" if there is nothing to add."""
         self._die = die
         self._describe = describe
         self.is_broken = False
@@ -66,7 +67,7 @@ class FailStopEdge:
             reason = _one_line(error)
             context = self._describe()
             reason += f" ({context})" if context else ""
-        finally:  # also if there is no memory to build the text
+        finally:  # Exit even if there is no memory to build the text.
             self._die(reason)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -1,4 +1,4 @@
-"""The one large field of a message: protobuf alone would copy its bytes three times on their way in or out."""
+"""Encodes and decodes the one large field of a message, whose bytes protobuf would copy three times."""
 
 from collections.abc import Collection
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -8,14 +8,14 @@ from google.protobuf.message import Message
 from sybline.util.binary import encode_varint, read_varint
 
 _M = TypeVar("_M", bound=Message)
-_BYTES_MIN: Final = 16 * 1024  # copying a smaller message takes less time than to look for its field
-_FIELDS_MAX: Final = 64  # of a message in which the field is looked for
+_BYTES_MIN: Final = 16 * 1024  # Copying a smaller message is faster than searching it for the field.
+_FIELDS_MAX: Final = 64  # The search gives up after this many fields.
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5  # protobuf's wire types
 _FIXED_BYTES: Final = {_FIXED64: 8, _FIXED32: 4}
 
 
 class Decoded(NamedTuple, Generic[_M]):
-    """A message, and where its large field is. The message itself may lack that."""
+    """A decoded message and the location of its large field, which the message itself may lack."""
 
     message: _M
     data: bytes
@@ -32,7 +32,7 @@ class LargeField(Generic[_M]):
         self._number = kind.DESCRIPTOR.fields_by_name[name].number
 
     def encode(self, message: _M, parts: Collection[bytes | memoryview]) -> bytes:
-        """Return a message, which lacks the field, with the field made of these parts."""
+        """Serialize a message that lacks the field, and append the field made of these parts."""
         size = sum(map(len, parts))
         head = encode_varint(self._number << 3 | _DELIMITED) + encode_varint(size) if size else b""
         return b"".join((message.SerializeToString(), head, *parts))
@@ -52,7 +52,7 @@ class LargeField(Generic[_M]):
         return Decoded(self._kind.FromString(data[:begin] + data[end:]), data, start, end)
 
     def _find(self, data: bytes) -> tuple[int, int, int] | None:
-        """Return where the field begins, where its content does, and where it ends; None: protobuf has to look."""
+        """Return the offsets of the field's tag, content and end, or None if protobuf must parse the message."""
         found: tuple[int, int, int] | None = None
         at = 0
         for _ in range(_FIELDS_MAX):
@@ -66,7 +66,7 @@ class LargeField(Generic[_M]):
                 at = start + size
                 if tag >> 3 == self._number:
                     if found is not None:
-                        return None  # the last one counts
+                        return None  # In protobuf, the last occurrence wins.
                     found = (begin, start, at)
             elif kind == _VARINT:
                 _, at = read_varint(data, at)

@@ -15,8 +15,8 @@ from typing import Final
 
 IS_LINUX: Final = sys.platform == "linux"
 OPEN_FILES: Final = Path("/proc/self/fd" if IS_LINUX else "/dev/fd")
-_THREAD_TIMES: Final = Path("/proc/thread-self/schedstat")  # nanoseconds on a processor, and waiting for one
-_OPEN_FILES_MAX: Final = 10_240  # OPEN_MAX of macOS, which refuses more even where it reports no limit
+_THREAD_TIMES: Final = Path("/proc/thread-self/schedstat")  # It has the nanoseconds running and runnable.
+_OPEN_FILES_MAX: Final = 10_240  # OPEN_MAX of macOS, which enforces it even where it reports no limit.
 
 
 def sync_data(descriptor: int) -> None:
@@ -48,12 +48,12 @@ def highest_open_files_limit() -> int:
 
 @cache
 def _opened(path: Path, _thread: int) -> int:
-    """Return a file of this thread, open for good, because opening it takes longer than reading it."""
+    """Return a cached descriptor for this thread, because opening the file takes longer than reading it."""
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
 def thread_work_s() -> float:
-    """Return how long this thread has had work: the time that it used a processor, and on Linux also waited for one."""
+    """Return this thread's busy time: its CPU time, plus on Linux its time in the run queue."""
     used_s = time.thread_time()
     try:
         times = os.pread(_opened(_THREAD_TIMES, threading.get_native_id()), 100, 0)

@@ -1,6 +1,7 @@
-"""How many files this process may have open: connections of clients and members, log segments, checkpoints.
+"""Process-wide resources: the open file limit, memory usage, and tuning of the garbage collector and malloc.
 
-Owns the limit of the whole process, so only `app` raises it, once, before anything is opened.
+Only `app` changes them, once each: it raises the file limit before anything is opened, and tunes memory after the
+member is built.
 """
 
 import ctypes
@@ -15,7 +16,7 @@ from sybline.util.operating_system import OPEN_FILES, highest_open_files_limit
 
 
 def raise_open_files_limit() -> int:
-    """Allow this process as many open files as the system lets it, and return how many that are."""
+    """Raise the soft limit of open files as far as the system allows, and return it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = highest_open_files_limit()
     if soft != highest:
@@ -42,13 +43,9 @@ def open_files() -> int:
         raise
 
 
-# The memory of this process: how much it has, when the collector looks for cycles, when free memory is given back.
-#
-# Owns settings of the whole process, so only `app` calls `settle_memory`, once, when the member has been built.
-
-GC_THRESHOLDS: Final = (10_000, 20, 50)  # the standard ones cost a publish a fifth of its time
-# A buffer of this size is a mapping of its own, given back when it is freed. Otherwise glibc raises this bound to the
-# largest buffer it has seen, and the heap keeps what batches of several MiB left: 175 instead of 109 MiB at a leader.
+GC_THRESHOLDS: Final = (10_000, 20, 50)  # The default thresholds cost a fifth of the time of a publish.
+# A buffer of this size gets its own mapping, which is released when it is freed. Otherwise glibc raises the threshold
+# to the largest buffer it has seen, and the heap retains large batches: 175 instead of 109 MiB on a leader.
 LARGE_BUFFER_BYTES: Final = 1 << 20
 _M_TRIM_THRESHOLD: Final = -1  # glibc's malloc.h
 _M_MMAP_THRESHOLD: Final = -3
@@ -61,7 +58,7 @@ _LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of cgroups vers
 
 
 def settle_memory() -> None:
-    """Look for cycles less often, never again among what exists now, and give large buffers back."""
+    """Collect cycles less often, exclude existing objects from collection, and release large buffers when freed."""
     gc.collect()
     gc.freeze()
     gc.enable()
@@ -73,7 +70,7 @@ def settle_memory() -> None:
 
 
 def give_back_memory() -> None:
-    """Return free pages inside the heap to the system; takes milliseconds, so not on the loop."""
+    """Release free heap pages to the system. This takes milliseconds, so do not call it on the event loop."""
     malloc_trim = getattr(_C_LIBRARY, "malloc_trim", None)
     if malloc_trim is not None:
         malloc_trim(0)
@@ -89,7 +86,7 @@ def resident_bytes() -> int:
 
 
 def usable_bytes() -> int:
-    """Return what this process may use at most: the machine's memory, or less by its control groups."""
+    """Return the memory limit of this process: the machine's memory, or a lower cgroup limit."""
     physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([physical, *group_limits(_OWN_GROUPS, _GROUPS)])
 

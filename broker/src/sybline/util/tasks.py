@@ -1,20 +1,18 @@
-"""Small aids for asyncio tasks: an interruptible pause, and tasks whose failure no caller awaits."""
+"""Helpers for asyncio tasks: an interruptible pause, and a callback for tasks that nobody awaits."""
 
 import asyncio
 from typing import Any
 
-# The time between two checks of files in a task that goes on for ever.
-
 
 class Pause:
-    """A pause that can be cut short."""
+    """An interruptible pause between two checks of a polling task."""
 
     def __init__(self) -> None:
         """Begin without a request for a check."""
         self._asked = asyncio.Event()
 
     def end(self) -> None:
-        """Let the next check come now; during a check, another one follows it."""
+        """End the pause now. If a check is running, another one follows it."""
         self._asked.set()
 
     async def wait(self, most_s: float) -> None:
@@ -27,10 +25,10 @@ class Pause:
         self._asked.clear()
 
 
-# Tasks of a stream that may fail after the stream has ended for another reason.
-
-
 def note_outcome(task: "asyncio.Future[Any]") -> None:
-    """Take note of an error, because asyncio logs each one that nothing has asked for. Use as a done callback."""
+    """Retrieve a task's exception so that asyncio does not log it.
+
+    Use it as the done callback of a task that may fail after its stream has ended for another reason.
+    """
     if not task.cancelled():
         task.exception()

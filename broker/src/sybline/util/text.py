@@ -1,8 +1,8 @@
-"""White space around a value that a person wrote is not part of the value.
+"""Text helpers: trimming of user input, escaping for terminals, and hints about invisible characters.
 
-An editor on Windows leaves a CR at the end of each line, and `echo` a line break at the end of a Secret. People do not
-see them, so they must not decide which directory or which password is meant. The rule holds for settings, files of
-secrets, variables and arguments, in members, commands and the operator. Pure.
+Surrounding whitespace is never part of a value. A Windows editor leaves a CR on each line, and `echo` a newline at the
+end of a Secret; such invisible characters must not change a path or a password. The rule applies to settings, secret
+files, variables and arguments, in members, commands and the operator.
 """
 
 import re
@@ -11,22 +11,19 @@ from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
 from typing import Final
 
-_BYTE_ORDER_MARK: Final = "\ufeff"  # Unicode calls it a space without width; Python does not count it as white space
+_BYTE_ORDER_MARK: Final = "\ufeff"  # A zero-width space, which Python does not count as whitespace.
 
 
 def trim(text: str) -> str:
-    """Return the value that a text stands for: without white space and byte order marks at both ends."""
+    """Strip whitespace and byte order marks from both ends."""
     before = ""
     while text != before:
         before, text = text, text.strip().strip(_BYTE_ORDER_MARK)
     return text
 
 
-# The path that a person wrote, for files and directories that are named on the command line or in a variable.
-
-
 def trim_path(text: str) -> Path:
-    """Return the path that a text stands for: white space around it counts only if it names a file there."""
+    """Return a path from an argument or variable, trimmed unless the untrimmed path exists."""
     return Path(text if _is_there(Path(text)) else trim(text))
 
 
@@ -37,10 +34,8 @@ def _is_there(path: Path) -> bool:
         return False
 
 
-# Characters that a reader cannot see: explains them as causes of errors in files, and escapes them in output. Pure.
-
-_NAMES: Final = {"\t": "tab", "\ufeff": "byte order mark"}  # Unicode names them in another way
-# What a terminal executes, and what reorders or breaks the text around it. Tab and line feed are not included.
+_NAMES: Final = {"\t": "tab", "\ufeff": "byte order mark"}  # These are clearer than the Unicode names.
+# Terminal control characters, and those that reorder or break text. Tab and line feed are not included.
 CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 
 
@@ -60,7 +55,7 @@ def explain_encoding(content: bytes) -> str:
 
 
 def explain_space(text: str, *, language: str = "YAML") -> str:
-    """Return a remark on the first character that looks like a blank or like nothing, and is no white space there."""
+    """Return a hint about the first invisible character that `language` does not treat as whitespace, or ""."""
     for character in text:
         if character not in " \r\n" and (character.isspace() or unicodedata.category(character) == "Cf"):
             name = _NAMES.get(character) or unicodedata.name(character, ascii(character)).lower()
@@ -69,6 +64,6 @@ def explain_space(text: str, *, language: str = "YAML") -> str:
 
 
 def explain_space_near(content: bytes, line: int) -> str:
-    """Return the same for the line in which a document stopped making sense and the one before, without comments."""
+    """Return that hint for the line of a parse error and the one before it, ignoring comments."""
     lines = content.decode("utf-8-sig").splitlines()[max(0, line - 1) : line + 1]
     return explain_space("\n".join(each.partition(" #")[0] for each in lines))

@@ -1,7 +1,7 @@
-"""Files that may be replaced while a member runs. The last good content stays in use until a new one is good, too.
+"""Watches files that may be replaced while a member runs. The last valid content stays in use until there is new one.
 
-Contents are compared, not times. That notices every way to replace a file, also the symlink that Kubernetes swaps for a
-ConfigMap or a Secret. `check` runs in a thread, one at a time. `made` may be read from any thread. Logs nothing.
+Contents are compared, not timestamps, which also detects the symlink swap that Kubernetes uses for a ConfigMap or a
+Secret. `check` runs in a thread, one call at a time. `made` may be read from any thread. Nothing is logged here.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,7 @@ class BadContent(Exception):
 
 
 class WatchedFiles(Generic[Content, Made]):
-    """Reads files, makes an object of their content, and replaces it when the files change.
+    """Builds an object from the content of files, and rebuilds it when they change.
 
     Call `load` or `adopt` before anything else.
     """
@@ -24,19 +24,19 @@ class WatchedFiles(Generic[Content, Made]):
     def __init__(
         self, read: Callable[[], Content], make: Callable[[Content], Made], on_refused: Callable[[BadContent], None]
     ) -> None:
-        """`read` and `make` raise BadContent. `on_refused` is called with each new reason for a refusal."""
+        """`read` and `make` raise BadContent. `on_refused` is called once for each new error."""
         self._read = read
         self._make = make
         self._on_refused = on_refused
         self._made: Made | None = None
-        self._used: Content | None = None  # the content that `made` was made of
-        self.refusal: BadContent | None = None  # why the present content of the files is not in use
-        self.replaced = 0  # how often new content came into use
-        self.refused = 0  # how often there was a new reason for a refusal
+        self._used: Content | None = None  # The content from which `made` was built.
+        self.refusal: BadContent | None = None  # Why the current content was rejected.
+        self.replaced = 0  # The number of successful reloads.
+        self.refused = 0  # The number of distinct rejections.
 
     @property
     def made(self) -> Made:
-        """Return the object that was made of the last good content."""
+        """Return the object that was built from the last valid content."""
         assert self._made is not None
         return self._made
 
@@ -50,22 +50,22 @@ class WatchedFiles(Generic[Content, Made]):
         self.adopt(content, self._make(content))
 
     def adopt(self, content: Content, made: Made) -> None:
-        """Use an object that the caller has made of this content."""
+        """Use an object that the caller has built from this content."""
         self._made, self._used, self.refusal = made, content, None
 
     def check(self) -> bool:
-        """Read the files, use their content if it is new and good, and return whether it was."""
+        """Read the files, apply their content if it is new and valid, and return whether it was applied."""
         try:
             content = self._read()
         except BadContent as error:
             self._refuse(error)
             return False
-        # Refused content is tried again each time: the reason may be the clock or another file, and may pass.
+        # Rejected content is retried, because the cause may be transient, such as the clock or another file.
         is_open = self.refusal is not None or content != self._used
         return is_open and self._try(content)
 
     def _try(self, content: Content) -> bool:
-        """Use a content if the files still have it afterwards. Otherwise the next check sees the whole change."""
+        """Apply content unless the files changed meanwhile, in which case the next check sees the whole change."""
         try:
             made = self._make(content)
         except BadContent as error:

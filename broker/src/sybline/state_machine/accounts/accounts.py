@@ -1,6 +1,6 @@
-"""The tables of users and roles, and which user has which role (U-1 to U-3, wire contract §9).
+"""The tables of users, roles and role assignments (U-1 to U-3, wire contract §9).
 
-`administering` has the rules. The methods here are simple steps that cannot fail.
+The rules are in `admin`. The methods here are simple mutations that cannot fail.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,11 +18,11 @@ from sybline.state_machine.repeats.operations import Operations
 from sybline.state_machine.versions import Stored
 
 _USERS_PER_PAGE: Final = 64
-_ROLES_PER_PAGE: Final = 8  # their documents may be long
+_ROLES_PER_PAGE: Final = 8  # Role documents may be long.
 
 
 class UserRow(Stored, frozen=True):
-    """One user; roles in the order in which they were assigned."""
+    """A stored user, with its roles in assignment order."""
 
     name: str
     password: PasswordHash
@@ -55,10 +55,10 @@ class User:
     def __init__(self, name: str, password: PasswordHash, epoch: int) -> None:
         self.name = name
         self.password = password
-        # Log index that set the password: never equal for two passwords of one name.
+        # The log index that set the password. It differs for any two passwords of one user name.
         self.epoch = epoch
         self.roles: dict[str, Role] = {}
-        self.rights: Rights | None = None  # computed from the roles when first needed
+        self.rights: Rights | None = None  # Computed lazily from the roles.
 
 
 _user_decoder = msgpack.Decoder(list[UserRow])
@@ -85,14 +85,14 @@ class Accounts:
     __slots__ = ("_created", "_roles", "_users", "is_bootstrapped", "operations")
 
     def __init__(self) -> None:
-        # A first administrator was created, even if it was deleted since (U-1).
+        # The initial administrator was created, even if it was deleted since (U-1).
         self.is_bootstrapped = False
         self._users: Table[str, User] = Table(_USERS_PER_PAGE, _encode_users)
         self._roles = roles.built_in_roles()  # the built-in roles, and those in `_created`
         self._created: Table[str, Role] = Table(_ROLES_PER_PAGE, _encode_roles)
         self.operations = Operations()
 
-    # --- asking ---
+    # --- queries ---
     def __len__(self) -> int:
         return len(self._users)
 
@@ -100,11 +100,11 @@ class Accounts:
         return iter(self._users.values())
 
     def user(self, name: str) -> User | None:
-        """Return a user; None: unknown."""
+        """Return a user, or None if it is unknown."""
         return self._users.get(name)
 
     def role(self, name: str) -> Role | None:
-        """Return a role, built in or not; None: unknown."""
+        """Return a role, built in or not, or None if it is unknown."""
         return self._roles.get(name)
 
     def role_names(self) -> Iterable[str]:
@@ -126,7 +126,7 @@ class Accounts:
         return found is not None and role in found.roles
 
     def is_last_root(self, user: User) -> bool:
-        """Return whether no other user has the role ROOT together with the right to take roles away (U-2)."""
+        """Return whether no other user has both ROOT and the permission to unassign roles (U-2)."""
         if roles.ROOT not in user.roles:
             return False
         return not any(self._is_able_root(other) for other in self if other is not user)
@@ -135,17 +135,17 @@ class Accounts:
         return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.rights_of(user.name)
 
     def would_lock_out(self, role: Role) -> bool:
-        """Return whether this document for a role, which takes away UnassignRole, would leave no able ROOT (U-2)."""
+        """Return whether this new role document, which denies UnassignRole, would deny it to every ROOT user (U-2)."""
         return not any(self._is_able_root(user) for user in self if role.name not in user.roles)
 
     def rights_of(self, user: str) -> Rights:
-        """Return the rights of an existing user. They are computed once and kept until the user's roles change."""
+        """Return the effective permissions of an existing user. They are cached until the user's roles change."""
         found = self._users[user]
         if found.rights is None:
             found.rights = roles.rights_of(found.roles.values())
         return found.rights
 
-    # --- steps of changes ---
+    # --- mutations ---
     def add_user(self, name: str, password: PasswordHash, epoch: int) -> User:
         """Create a user whose name is free."""
         user = User(name, password, epoch)
@@ -159,12 +159,12 @@ class Accounts:
         user.epoch = epoch
 
     def renew_hash(self, user: User, password: PasswordHash) -> None:
-        """Store another hash of the password that the user has."""
+        """Replace the hash of the user's current password."""
         self._users.changes(user.name)
         user.password = password
 
     def remove_user(self, user: User) -> None:
-        """Forget a user whose sessions have all ended."""
+        """Remove a user whose sessions have all ended."""
         for role in user.roles.values():
             role.user_count -= 1
         self._users.remove(user.name)
@@ -175,7 +175,7 @@ class Accounts:
         self._created.put(role.name, role)
 
     def replace_role(self, role: Role) -> None:
-        """Put a role in the place of the one with its name, also for the users that have it."""
+        """Replace the role of the same name, also for the users that have it."""
         role.user_count = self._roles[role.name].user_count
         self._roles[role.name] = role
         self._created.put(role.name, role)
@@ -185,7 +185,7 @@ class Accounts:
                 user.rights = None
 
     def remove_role(self, role: Role) -> None:
-        """Forget a role that no user has."""
+        """Remove a role that no user has."""
         del self._roles[role.name]
         self._created.remove(role.name)
 
@@ -216,7 +216,7 @@ class Accounts:
         return user
 
     def capture(self, capture: Capture) -> AccountsPages:
-        """Include all accounts and return what leads to their pages."""
+        """Include all accounts and return their page references."""
         return AccountsPages(
             self.is_bootstrapped,
             self._users.capture(capture),

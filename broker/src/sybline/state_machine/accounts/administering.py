@@ -1,6 +1,6 @@
-"""The commands of administrators about users and roles (U-1 to U-3, G-4, wire contract §6 and §9).
+"""The commands that administer users and roles (U-1 to U-3, G-4, wire contract §6 and §9).
 
-Every decision checks in the same order: session, permission, repeat, existence, state.
+Every decision checks in the same order: session, permission, duplicate, existence, state.
 """
 
 from sybline import limits
@@ -28,13 +28,13 @@ from sybline.state_machine.replies import AnyReply, Done, Reason, Refused
 from sybline.state_machine.state import State
 
 _ALREADY = Done(changed=False)
-# A new password for another user gives the power of that user's roles. So it takes what it would take to delete the
-# user, create it again, and assign its roles.
+# Setting another user's password grants that user's roles. So it requires the permissions needed to delete the user,
+# recreate it and assign its roles.
 SET_PASSWORD_NEEDS = (Action.CREATE_USER, Action.DELETE_USER, Action.ASSIGN_ROLE)
 
 
 def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) -> Decision:
-    """Decide the creation of the first administrator, once in the life of the cluster (U-1)."""
+    """Decide the creation of the initial administrator, which happens once per cluster (U-1)."""
     accounts = state.accounts
     if accounts.is_bootstrapped:
         return _ALREADY
@@ -51,7 +51,7 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
 
 # --- users ---
 def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decision:
-    """Decide CreateUser. Only with the current password is it a repeat (G-4); the API has compared the passwords."""
+    """Decide CreateUser. It is a retry only if the API found the password to be the current one (G-4)."""
     refused = authorise(state, command.caller, Action.CREATE_USER, ())
     if refused is not None:
         return refused
@@ -67,7 +67,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
 
     def change() -> AnyReply:
         state.accounts.add_user(command.username, command.password, meta.index)
-        if state.version >= 2:  # tokens of an earlier user of this name may exist outside the log
+        if state.version >= 2:  # An earlier user of this name may still have external sessions.
             state.outside.cut(command.username, state.now_ms)
         _remember(state, command.caller, operation)
         return Done()
@@ -76,7 +76,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
 
 
 def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decision:
-    """Decide DeleteUser: with it go its sessions, roles and entries in access lists (U-2, U-3)."""
+    """Decide DeleteUser, which also removes the user's sessions, roles and access list entries (U-2, U-3)."""
     refused = authorise(state, command.caller, Action.DELETE_USER, ())
     if refused is not None:
         return refused
@@ -107,10 +107,10 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
 
 
 def decide_change_password(state: State, meta: Meta, command: ChangePassword) -> Decision:
-    """Decide ChangePassword. Of two changes at once, the first one counts. The user's other sessions end.
+    """Decide ChangePassword. Of two concurrent changes, the first wins. The user's other sessions end.
 
-    The API compared the passwords at an epoch. If the old password was wrong and the new one is in force, this may be a
-    repeat of a change by the same session.
+    The API compared the passwords at an epoch. If the old password was wrong and the new one is current, this may be a
+    retry by the same session.
     """
     caller = command.caller
     refused = authorise(state, caller, Action.CHANGE_PASSWORD, ())
@@ -153,7 +153,7 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
 
 
 def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPasswordHash) -> Decision:
-    """Decide a dearer hash of the same password; a password that was changed meanwhile stays."""
+    """Decide a rehash of the same password at a higher cost. It is ignored if the password changed meanwhile."""
     user = state.accounts.user(command.username)
     if user is None or user.epoch != command.epoch:
         return _ALREADY
@@ -167,7 +167,7 @@ def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPassword
 
 # --- roles ---
 def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decision:
-    """Decide CreateRole. For an existing role, the same document again is OK, and another one is refused."""
+    """Decide CreateRole. For an existing role, the same document is OK and a different one is rejected."""
     refused = authorise(state, command.caller, Action.CREATE_ROLE, ())
     if refused is not None:
         return refused
@@ -189,9 +189,9 @@ def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decisio
 
 
 def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decision:
-    """Decide a new document for a role, which need not exist (A-6). Users that have the role have the new rights.
+    """Decide ReplaceRole, which creates the role if needed (A-6). Its users get the new permissions at once.
 
-    So for a role that users have, this takes the right to assign roles, too.
+    Replacing an assigned role therefore also requires the permission to assign roles.
     """
     refused = authorise(state, command.caller, Action.CREATE_ROLE, ())
     if refused is not None:
@@ -222,7 +222,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
 
 
 def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decision:
-    """Decide DeleteRole: refused for a built-in role, and while a user has the role."""
+    """Decide DeleteRole. A built-in or assigned role cannot be deleted."""
     refused = authorise(state, command.caller, Action.DELETE_ROLE, ())
     if refused is not None:
         return refused
@@ -247,7 +247,7 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
 
 
 def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decision:
-    """Decide AssignRole. Only a user with ROOT assigns ROOT. One user with ROOT can always take roles away (U-2)."""
+    """Decide AssignRole. Only ROOT assigns ROOT, and one ROOT user must remain able to unassign roles (U-2)."""
     refused = _refuse_assignment(state, command, Action.ASSIGN_ROLE)
     if refused is not None:
         return refused
@@ -273,7 +273,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
 
 
 def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Decision:
-    """Decide UnassignRole. Only a user with ROOT takes ROOT away, and the last one keeps it (U-2)."""
+    """Decide UnassignRole. Only ROOT unassigns ROOT, and the last ROOT user keeps it (U-2)."""
     refused = _refuse_assignment(state, command, Action.UNASSIGN_ROLE)
     if refused is not None:
         return refused
@@ -313,7 +313,7 @@ def _is_root(state: State, caller: Caller) -> bool:
     return state.accounts.has_role(caller.user, roles.ROOT)
 
 
-# --- repeats (G-4 b) ---
+# --- deduplication (G-4) ---
 def _did(state: State, caller: Caller, operation: Operation) -> bool:
     return state.accounts.operations.did(caller.consumer, operation, state.now_ms)
 

@@ -1,4 +1,4 @@
-"""Users, roles and sessions as administrators see them. Reads only; the answers are copies."""
+"""Read-only listings of users, roles and sessions for administrators. The results are copies."""
 
 from collections.abc import Iterable, Iterator
 
@@ -22,7 +22,7 @@ class ListedRole(Struct, frozen=True):
     name: str
     is_built_in: bool
     permissions: tuple[Permission, ...]
-    users: int  # that have it
+    users: int  # The number of users that have the role.
 
 
 class Held(Struct, frozen=True):
@@ -30,7 +30,7 @@ class Held(Struct, frozen=True):
 
     queue: str
     messages: int
-    since_ms: int  # log time at which it got the first of them, in the order of the queue
+    since_ms: int  # The log time at which the first of them, in queue order, was leased.
 
 
 class ListedSession(Struct, frozen=True):
@@ -38,15 +38,15 @@ class ListedSession(Struct, frozen=True):
 
     user: str
     consumer: bytes
-    live_until_ms: int  # log time at which the last token ends
-    used_ms: int  # log time of its last command, to a second; 0: not known
+    live_until_ms: int  # The log time at which the last token expires.
+    used_ms: int  # The log time of its last command, to the second, or 0 if unknown.
     held: tuple[Held, ...]  # sorted by queue
 
 
 class Denial(Struct, frozen=True):
     """Why a user may not do something."""
 
-    queue: str = ""  # its access list does not name the user; "": the roles of the user do not allow it
+    queue: str = ""  # The queue whose access list denies it, or "" if the user's roles do.
 
 
 def users(state: State) -> Iterator[ListedUser]:
@@ -80,7 +80,7 @@ def sessions(state: State, user: str) -> Iterator[ListedSession]:
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:
-    """Return what a consumer leases in a queue; None: nothing now."""
+    """Return what a consumer leases in a queue, or None if it leases nothing."""
     holding = queue.holdings[consumer]
     if not holding.messages:
         return None
@@ -90,7 +90,7 @@ def _held(queue: Queue, consumer: bytes) -> Held | None:
 
 
 def joined_permissions(state: State, user: str) -> tuple[Permission, ...]:
-    """Return what the roles of an existing user say together, one permission for each action."""
+    """Return the merged permissions of an existing user's roles, one per action."""
     found = state.accounts.user(user)
     assert found is not None
     allowed: dict[str, dict[str, None]] = {}
@@ -103,7 +103,7 @@ def joined_permissions(state: State, user: str) -> tuple[Permission, ...]:
 
 
 def explain(state: State, user: str, action: Action, entity: str) -> Denial | None:
-    """Return why an existing user may not do this to a queue or routing key; None: it may, once it is there."""
+    """Return why an existing user is denied the action on a queue or routing key, or None if it is allowed."""
     if not access.permits(state, user, action, entity):
         return Denial()
     if action is Action.GET_MESSAGES:

@@ -1,7 +1,7 @@
-"""How sessions begin and end: login, resume, logout, and the end of their time (S-1, S-4 to S-9).
+"""The session lifecycle: login, resume, logout and expiry (S-1, S-4 to S-9).
 
-A session that is kept outside the log gets a place in the table of sessions with its first lease, because leases end
-with their session. The place is kept as long as the leases may last; the session itself goes on without it.
+An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
+their session. The row is kept for as long as the leases may last; the session itself continues without it.
 """
 
 from collections.abc import Iterable
@@ -60,12 +60,12 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
 
 def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
-    """Decide GetMessages; the first lease of a session that is kept outside the log needs a place for it here."""
+    """Decide GetMessages. The first lease of an external session creates its row in the session table."""
     return _with_place(state, command, leasing.decide_checkout(state, meta, command))
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Decide to prolong leases, and with them the place of a session that is kept outside the log."""
+    """Decide a lease renewal, which also extends the row of an external session."""
     return _with_place(state, command, leasing.decide_renew(state, meta, command))
 
 
@@ -81,7 +81,7 @@ def _with_place(state: State, command: Checkout | Renew, decided: Decision) -> D
     def change() -> AnyReply:
         place = sessions.open(caller.user, caller.consumer) if session is None else session
         until_ms = state.now_ms + command.lease_ms
-        # The consumer id stands for a token. It is no token's hash, because hashes are longer.
+        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
         if caller.consumer in place.tokens:
             sessions.prolong(place, caller.consumer, until_ms)
         else:
@@ -92,14 +92,14 @@ def _with_place(state: State, command: Checkout | Renew, decided: Decision) -> D
 
 
 def note_use(state: State, caller: Caller) -> None:
-    """Note that the caller's session is not idle (S-8)."""
+    """Record that the caller's session is not idle (S-8)."""
     session = state.sessions.get(caller.consumer)
     if session is not None:
         state.sessions.use(session, state.now_ms)
 
 
 def _check_fresh(state: State, command: OpenSession) -> None:
-    """Raise ValueError when the API has not drawn a new consumer id and a new token, or left one of them empty."""
+    """Raise ValueError unless the consumer id and the token are new and not empty."""
     if not command.consumer or state.sessions.get(command.consumer) is not None:
         raise ValueError("consumer identity is empty or in use")
     if not command.token_hash or state.sessions.of_token(command.token_hash) is not None:
@@ -122,10 +122,10 @@ def _refuse_another(sessions: Sessions, user: str) -> Refused | None:
 
 
 def _oldest_idle(state: State, user: str) -> Session | None:
-    """Return the session that makes room: of those that lease nothing, the one that was idle for longest.
+    """Return the session to evict: the least recently used one without leases.
 
-    Programs that never log out fill their user's sessions. Without this rule, every later login of that user would be
-    refused. If the session that ends is still in use, its program logs in again.
+    Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
+    rejected. If the evicted session is still in use, its program logs in again.
     """
     sessions = state.sessions
     is_user_full = sessions.count_of(user) >= limits.SESSIONS_PER_USER_MAX
@@ -159,13 +159,13 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
 
 
 def _remember_end(state: State, consumer: bytes, tokens_ms: int = 0) -> None:
-    """Remember that a session which is kept outside the log has ended, as long as a token of it may exist there."""
+    """Record that an external session has ended, for as long as the store may hold one of its tokens."""
     longest_ms = round(limits.TOKEN_DURATION_S_MAX * 1000)
     state.outside.end(consumer, state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS)
 
 
 def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decision:
-    """Decide the end of a user's sessions (S-11): its own ones need no right."""
+    """Decide EndSessions (S-11). Ending one's own sessions needs no permission."""
     caller = command.caller
     refused = authenticate(state, caller)
     if refused is None and command.username != caller.user:
@@ -195,7 +195,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
 
 
 def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Decision:
-    """Decide a longer life for the token of the call (S-12)."""
+    """Decide the renewal of the caller's token (S-12)."""
     refused = authenticate(state, command.caller)
     if refused is not None:
         return refused
@@ -219,9 +219,9 @@ def end_all(state: State, user: str, *, spared: bytes = b"") -> None:
 
 
 def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
-    """End sessions at once. Ticks return the leases that are too many for one command (S-5).
+    """End sessions at once. Leases beyond one command's budget are requeued by later ticks (S-5).
 
-    `counted`: each lease is a failed attempt. Those that are left to ticks never are.
+    With `counted`, each lease counts as a failed attempt, except those left to ticks.
     """
     left = limits.MOVES_PER_COMMAND_MAX
     for session in ended:
@@ -230,7 +230,7 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:
-    """Delete sessions whose resume window is over, in the order of their ends (S-4, S-9); return the work done."""
+    """Delete sessions whose resume window has passed, in expiry order (S-4, S-9), and return the work done."""
     sessions = state.sessions
     used = 0
     while used < budget:
@@ -247,14 +247,14 @@ def expire(state: State, now_ms: int, budget: int) -> int:
 
 
 def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
-    """Return the leases of a session that has ended, and forget the session after the last lease.
+    """Requeue the leases of an ended session, remove it after the last one, and return the work done.
 
-    `counted`: each lease is a failed attempt. Returns the work done.
+    With `counted`, each lease counts as a failed attempt.
     """
     used = leasing.release(state, session.consumer, counted=counted, budget=budget)
     if session.consumer not in state.holders:
         state.sessions.remove(session)
         state.retries.forget(session.consumer)
-        if not is_outside(session.consumer):  # otherwise the session may go on
+        if not is_outside(session.consumer):  # An external session may continue.
             state.accounts.operations.forget(session.consumer)
     return used

@@ -1,14 +1,14 @@
-"""Sessions that are kept outside the log, in a store such as Redis: which of them have ended.
+"""Revocations of external sessions, which are stored outside the log in a store such as Redis.
 
-The store knows which tokens exist, and a member has asked it before it proposes a command. The end of a session is in
-the log, because a store may lose it: by a failover, or by a restart with older data. There are two kinds of ends.
+The store knows which tokens exist, and a member checks it before proposing a command. Revocations go into the log,
+because the store may lose them in a failover or a restart with older data. There are two kinds:
 
-- A cut ends all sessions of a user that began before it, except the one that asked for it.
-- A single session is remembered as ended until no token of it can exist any more.
+- A cutoff revokes all of a user's sessions that began before it, except the one that requested it.
+- A single session is recorded as revoked until all its tokens have expired.
 
-The consumer id of such a session is a byte shorter than others, and says when the session began. Times of beginnings
-and cuts are log times that never repeat: a session begins after every cut that its member knew of, and before every
-later cut (ADR-0011).
+The consumer id of an external session is one byte shorter than others and contains its start time. Start times and
+cutoffs are log times that never coincide: a session begins after every cutoff that its member knew of, and before every
+later one (ADR-0011).
 """
 
 import hashlib
@@ -21,9 +21,9 @@ from sybline import limits
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.pages import Capture, PageReader, Table
 
-SINCE_VERSION: Final = 2  # of the state; before, all sessions are in the log
+SINCE_VERSION: Final = 2  # Before this state version, all sessions are in the log.
 RANDOM_BYTES: Final = 9
-_PASSWORD_CONSUMERS_MAX: Final = 256  # that are ended singly between two cuts
+_PASSWORD_CONSUMERS_MAX: Final = 256  # The most that can be revoked singly between two cutoffs.
 _BEGIN_BYTES: Final = 6
 _ROWS_PER_PAGE: Final = 256
 _cuts_decoder = msgpack.Decoder(list[tuple[str, tuple[int, bytes]]])
@@ -32,7 +32,7 @@ _pages_decoder = msgpack.Decoder(tuple[int, bytes, bytes])
 
 
 def outside_consumer(random: bytes, began_ms: int) -> bytes:
-    """Return the consumer id of a session that is kept outside the log."""
+    """Return the consumer id of a session that is stored outside the log."""
     assert len(random) == RANDOM_BYTES
     return began_ms.to_bytes(_BEGIN_BYTES) + random
 
@@ -51,26 +51,28 @@ def _encode_ended(rows: dict[bytes, int]) -> bytes:
 
 
 class OutsideSessions:
-    """The ends of these sessions."""
+    """The revocations of external sessions."""
 
     __slots__ = ("_cuts", "_dues", "_ended", "_newest_cut_ms")
 
     def __init__(self) -> None:
         self._newest_cut_ms = 0
-        self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cuts)  # time, and the spared consumer
-        self._ended: Table[bytes, int] = Table(_ROWS_PER_PAGE, _encode_ended)  # consumer -> when this is forgotten
+        # Maps a user to the cutoff time and the spared consumer.
+        self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cuts)
+        # Maps a consumer to the expiry of its row.
+        self._ended: Table[bytes, int] = Table(_ROWS_PER_PAGE, _encode_ended)
         self._dues: list[tuple[int, bytes]] = []  # heap of the same rows
 
-    # --- asking ---
+    # --- queries ---
     def next_begin_ms(self, now_ms: int) -> int:
-        """Return when a session begins whose password is checked against this state."""
+        """Return the start time for a session whose password is checked against this state."""
         return max(now_ms, self._newest_cut_ms + 1)
 
     def password_consumer(self, user: str, epoch: int) -> bytes | None:
-        """Return the consumer id that all members use for a user's requests with a password; None: all have ended.
+        """Return the consumer id that all members use for a user's password requests, or None if all are revoked.
 
-        It begins right after the user's last cut, so the next cut ends it. It changes with the `epoch` of the
-        user's password, because a change of the password spares the session that made it.
+        It begins right after the user's last cutoff, so the next cutoff revokes it. It depends on the password `epoch`,
+        because a password change spares the session that made it.
         """
         cut_ms, _ = self._cuts.get(user) or (0, b"")
         identity = hashlib.sha256(f"{epoch}:{user}".encode()).digest()[: RANDOM_BYTES - 1]
@@ -81,7 +83,7 @@ class OutsideSessions:
         return None
 
     def has_ended(self, caller: Caller) -> bool:
-        """Return whether the session of a caller has ended; its user exists."""
+        """Return whether the session of a caller, whose user exists, was revoked."""
         if caller.consumer in self._ended:
             return True
         cut_ms, spared = self._cuts.get(caller.user) or (0, b"")
@@ -89,33 +91,33 @@ class OutsideSessions:
 
     @property
     def is_full(self) -> bool:
-        """Return whether no further single session can be remembered."""
+        """Return whether the table of single revocations is full."""
         return len(self._ended) >= limits.ENDED_SESSIONS_MAX
 
-    # --- steps of changes ---
+    # --- mutations ---
     def cut(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
         """End all sessions of a user, except that of one consumer."""
         self._newest_cut_ms = self.next_begin_ms(now_ms)
         self._cuts.put(user, (self._newest_cut_ms, spared))
 
     def forget_user(self, user: str) -> None:
-        """Forget a user that is deleted. If the name is used again, a cut comes first."""
+        """Remove a deleted user. If the name is reused, a cutoff is set first."""
         if user in self._cuts:
             self._cuts.remove(user)
 
     def end(self, consumer: bytes, until_ms: int) -> None:
-        """End one session, and remember that until then."""
+        """Revoke one session, and keep the record until `until_ms`."""
         assert consumer not in self._ended
         self._ended.put(consumer, until_ms)
         heappush(self._dues, (until_ms, consumer))
 
     # --- time ---
     def next_due_ms(self) -> int | None:
-        """Return when the next ended session is forgotten; None: there is none."""
+        """Return when the next ended session is forgotten, or None if there is none."""
         return self._dues[0][0] if self._dues else None
 
     def expire(self, now_ms: int, budget: int) -> int:
-        """Forget up to `budget` ended sessions of which no token is left; return how many."""
+        """Drop up to `budget` revocations whose tokens have all expired, and return how many."""
         used = 0
         while used < budget and self._dues and self._dues[0][0] <= now_ms:
             self._ended.remove(heappop(self._dues)[1])
@@ -128,7 +130,7 @@ class OutsideSessions:
         return msgpack.encode((self._newest_cut_ms, self._cuts.dump(), self._ended.dump()))
 
     def capture(self, capture: Capture) -> bytes:
-        """Include everything and return what leads to the pages; b"": no session has ended."""
+        """Add the tables to a capture and return their page references, or b"" if nothing was revoked."""
         if not self._newest_cut_ms and not len(self._ended):
             return b""
         return msgpack.encode((self._newest_cut_ms, self._cuts.capture(capture), self._ended.capture(capture)))

@@ -1,6 +1,6 @@
-"""Roles and what they add up to: the built-in ones, and the rights that all roles of a user give together (A-1).
+"""Roles: the built-in ones, and the effective permissions that all of a user's roles add up to (A-1).
 
-A role can be replaced as a whole, and deleted once no user has it. Built-in roles stay as they are.
+A role can be replaced as a whole, and deleted once no user has it. Built-in roles cannot be changed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -9,11 +9,11 @@ from typing import Final, TypeAlias
 from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, ENTITY_ACTIONS, Action, is_pattern
 from sybline.state_machine.commands import Permission
 
-PATTERNS_SINCE: Final = 2  # version of the state; before it `a*` is the name of one queue or key
+PATTERNS_SINCE: Final = 2  # Before this state version, `a*` is the literal name of a queue or key.
 
 
 class Entities:
-    """The entities that a permission allows or denies. For asking only, never iterated: a set has no order."""
+    """The entities that a permission allows or denies. Never iterate them, because set order is not deterministic."""
 
     __slots__ = ("_lengths", "names")
 
@@ -27,7 +27,7 @@ class Entities:
         return bool(self._lengths)
 
     def match(self, name: str) -> bool:
-        """Return whether a name fits a pattern. Costs one lookup for each length of the patterns."""
+        """Return whether a name matches a pattern. This costs one lookup per pattern length."""
         return any(name[:length] + ANY in self.names for length in self._lengths)
 
 
@@ -42,7 +42,7 @@ class Role:
         self.permissions = permissions
         self.is_built_in = is_built_in
         self.user_count = 0
-        # action, what is allowed, what is denied
+        # Each rule is (action, allowed, denied).
         self.rules = tuple((each.action, Entities(each.allow), Entities(each.deny)) for each in permissions)
 
     def denies(self, action: Action) -> bool:
@@ -51,7 +51,7 @@ class Role:
 
 
 class Grant:
-    """The rules of a user's roles about one action that they do not deny altogether."""
+    """The combined rules of a user's roles for one action that is not denied outright."""
 
     __slots__ = ("_allowed", "_allowed_patterns", "_allows_any", "_denied", "_denied_patterns", "is_unlimited")
 
@@ -64,7 +64,7 @@ class Grant:
         self.is_unlimited = self._allows_any and not denied
 
     def permits(self, entity: str, *, with_patterns: bool) -> bool:
-        """Return whether the action may be done to the entity: a deny beats every allow."""
+        """Return whether the action is allowed on the entity. A deny overrides every allow."""
         for names in self._denied:
             if entity in names:
                 return False
@@ -78,11 +78,11 @@ class Grant:
         return with_patterns and any(each.match(entity) for each in self._allowed_patterns)
 
 
-Rights: TypeAlias = dict[str, Grant]  # by action; every entity is denied an action that is missing here
+Rights: TypeAlias = dict[str, Grant]  # Keyed by action. A missing action is denied on every entity.
 
 
 def rights_of(roles: Iterable[Role]) -> Rights:
-    """Return what roles permit together. Shares their sets, so that it stays small for a user with many large roles."""
+    """Return the effective permissions of the roles. Their sets are shared, to save memory with many large roles."""
     allows: dict[str, list[Entities]] = {}
     denies: dict[str, list[Entities]] = {}
     for role in roles:
@@ -113,7 +113,7 @@ def check_permissions(permissions: tuple[Permission, ...]) -> None:
 
 # --- the built-in ones ---
 ROOT: Final = "ROOT"
-DENY: Final = "DENY"  # denies everything, whatever other roles allow: a user with it is disabled
+DENY: Final = "DENY"  # Overrides every allow, so a user with this role is disabled.
 
 
 def _built_in(name: str, *, allowed: Sequence[Action] = (), denied: Sequence[Action] = ()) -> Role:

@@ -1,7 +1,7 @@
-"""The table of sessions and their tokens. `login` has the rules.
+"""The table of sessions and their tokens. The rules are in `login`.
 
-A session is one consumer identity. It can have several tokens, one after the other or at once. The table stores only
-the SHA-256 of a token, so looking one up compares nothing that could be guessed byte by byte.
+A session is one consumer identity and can have several tokens. Only the SHA-256 of a token is stored, so a lookup leaks
+nothing through timing.
 """
 
 from array import array
@@ -17,21 +17,21 @@ from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
-USE_GRAIN_MS: Final = 1_000  # a busy session is noted so often
+USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
 
 
 class SessionsPage(Stored, frozen=True):
-    """Some sessions in the order in which they were opened, column by column because that is quick to write."""
+    """Sessions in creation order, stored as columns because that is quick to write."""
 
     consumers: list[bytes]
     users: list[str]
     dues: list[int]
     token_counts: list[int]
-    token_hashes: list[bytes]  # of the first session, oldest first, then those of the next session
+    token_hashes: list[bytes]  # Grouped by session, oldest first.
     token_ends: list[int]
-    uses: bytes = b""  # when each session was used last; empty: not known
+    uses: bytes = b""  # When each session was last used. It is empty if unknown.
     fields_since: ClassVar = {"uses": 2}
 
 
@@ -43,18 +43,18 @@ class Session:
     def __init__(self, user: str, consumer: bytes) -> None:
         self.user = user
         self.consumer = consumer
-        self.tokens: dict[bytes, int] = {}  # SHA-256 -> log time at which it ends; oldest first
-        self.live_until_ms = 0  # when the last token ends
-        self.used_ms = 0  # when a command of the session was applied last, within USE_GRAIN_MS; 0: not known
-        self.due_ms = 0  # at or before the next moment at which a token or the session ends
+        self.tokens: dict[bytes, int] = {}  # Maps a token's SHA-256 to its expiry in log time, oldest first.
+        self.live_until_ms = 0  # When the last token expires.
+        self.used_ms = 0  # The time of its last command, within USE_GRAIN_MS, or 0 if unknown.
+        self.due_ms = 0  # No later than the next expiry of a token or of the session.
 
     @property
     def ends_ms(self) -> int:
-        """When the session is deleted unless a login resumes it (S-4). Without a token: as soon as possible."""
+        """When the session is deleted unless a login resumes it (S-4). A session without tokens is due at once."""
         return self.live_until_ms + limits.RESUME_WINDOW_MS if self.tokens else 0
 
     def next_end_ms(self, now_ms: int) -> int:
-        """Return when the next token ends; if none is left, when the session ends."""
+        """Return when the next token expires or, if none is left, when the session does."""
         return min((until_ms for until_ms in self.tokens.values() if until_ms > now_ms), default=self.ends_ms)
 
 
@@ -69,7 +69,7 @@ class Sessions:
         self._by_user: dict[str, dict[bytes, Session]] = {}
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
 
-    # --- asking ---
+    # --- queries ---
     def __len__(self) -> int:
         return len(self._by_consumer)
 
@@ -81,7 +81,7 @@ class Sessions:
         return self._by_consumer.get(consumer)
 
     def has_ended(self, consumer: bytes) -> bool:
-        """Return whether the session was ended and ticks still return its leases."""
+        """Return whether the session has ended and ticks are still requeuing its leases."""
         session = self._by_consumer.get(consumer)
         return session is not None and not session.tokens
 
@@ -97,7 +97,7 @@ class Sessions:
         """Return how many sessions a user has."""
         return len(self._by_user.get(user, ()))
 
-    # --- steps of changes ---
+    # --- mutations ---
     def open(self, user: str, consumer: bytes) -> Session:
         """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
         session = Session(user, consumer)
@@ -106,7 +106,7 @@ class Sessions:
         return session
 
     def accept(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
-        """Add a token that is valid until then. When the session has too many, the oldest token ends (S-7)."""
+        """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
         self._by_consumer.changes(session.consumer)
         session.tokens[token_hash] = until_ms
         self._by_token[token_hash] = session
@@ -119,13 +119,13 @@ class Sessions:
             self.look_at(session, next_end_ms)
 
     def use(self, session: Session, now_ms: int) -> None:
-        """Note that the session is in use."""
+        """Record that the session is in use."""
         if now_ms - session.used_ms >= USE_GRAIN_MS:
             self._by_consumer.changes(session.consumer)
             session.used_ms = now_ms
 
     def prolong(self, session: Session, token_hash: bytes, until_ms: int) -> None:
-        """Keep one of its tokens valid until then at least, and make it the newest (S-7)."""
+        """Keep a token valid until at least `until_ms`, and make it the newest (S-7)."""
         self._by_consumer.changes(session.consumer)
         session.tokens[token_hash] = max(session.tokens.pop(token_hash), until_ms)
         session.live_until_ms = max(session.live_until_ms, until_ms)
@@ -142,7 +142,7 @@ class Sessions:
         session.tokens.clear()
 
     def remove(self, session: Session) -> None:
-        """Forget a session with all its tokens."""
+        """Remove a session with all its tokens."""
         self._by_consumer.remove(session.consumer)
         self._forget_tokens(session)
         others = self._by_user[session.user]
@@ -152,12 +152,12 @@ class Sessions:
 
     # --- time ---
     def next_due_ms(self) -> int | None:
-        """Return when a token or a session ends next."""
+        """Return when the next token or session expires."""
         session = self.first_due()
         return None if session is None else session.due_ms
 
     def look_at(self, session: Session, due_ms: int) -> None:
-        """Let the session be due then."""
+        """Schedule the session's next expiry check."""
         self._by_consumer.changes(session.consumer)
         session.due_ms = due_ms
         heappush(self._dues, (due_ms, session.consumer))
@@ -174,7 +174,7 @@ class Sessions:
         return None
 
     def compact_dues(self) -> None:
-        """Drop the outdated entries of the heap when there are more of them than of the others."""
+        """Rebuild the heap when most of its entries are stale."""
         if len(self._dues) > 2 * len(self) + _STALE_DUES:
             self._rebuild_dues()
 

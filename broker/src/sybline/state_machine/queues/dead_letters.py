@@ -1,8 +1,8 @@
-"""Failed attempts and dead letters: the way into a dead-letter queue and back (N-3, D-2 to D-5, D-7).
+"""Failed attempts, dead-lettering and redrive (N-3, D-2 to D-5, D-7).
 
-A message that failed is ready again, moves to the dead-letter queue, is parked until there is room, or is removed. All
-functions but `decide_redrive` are steps of a change and cannot fail. Their callers have taken the pieces out of their
-lists before.
+A failed message is requeued, moved to the dead-letter queue, parked until there is room, or dropped. All functions
+except `decide_redrive` are parts of an effect and cannot fail. Their callers have already removed the ranges from their
+lists.
 """
 
 import hashlib
@@ -43,11 +43,18 @@ def delivery_limit(state: State, queue: Queue) -> int | None:
 def fail(
     state: State, queue: Queue, piece: Piece, *, by_client: bool, together_max: int = 0, delay_ms: int = 0
 ) -> None:
-    """Count a failed attempt of messages whose lease ended, and put them where N-3 says.
+    """Count a failed attempt for messages whose lease ended, and requeue, dead-letter or drop them (N-3).
 
-    `by_client`: the client sent a nack. Without a dead-letter queue, only a nack removes messages at the limit; the end
-    of a lease and the loss of the consumer return them. `together_max`: see `Piece`. `delay_ms`: if they come back,
-    then not before. The caller has set `holder` and `avoid_until_ms` of the piece.
+    The caller has set `holder` and `avoid_until_ms` of the range.
+
+    Args:
+        state: The replicated state.
+        queue: The queue of the messages.
+        piece: The messages.
+        by_client: The client sent a nack. Without a dead-letter queue, only a nack drops messages at the limit; an
+            expired lease or a lost consumer requeues them.
+        together_max: The largest batch in which they are redelivered, or 0 for any.
+        delay_ms: The delay before requeued messages are ready.
     """
     queue.counters.returned += piece.count
     piece.deadline_ms, piece.since_ms = 0, together_max
@@ -67,7 +74,7 @@ def fail(
 
 
 def put_back(state: State, queue: Queue, piece: Piece, delay_ms: int = 0) -> None:
-    """Make messages ready at their old place, at once or after a delay (O-3)."""
+    """Requeue messages at their original place, at once or after a delay (O-3)."""
     if delay_ms:
         state.delays.delay(queue, piece, state.now_ms + delay_ms)
     else:
@@ -96,7 +103,7 @@ def dead_letter(state: State, queue: Queue, piece: Piece, reason: str) -> None:
     piece.drop(moved)
     queue.parked.add(Parked(piece, reason))
     if queue.number not in state.unparking and has_due(queue):
-        state.unparking[queue.number] = queue  # this entry has moved as many as it may: a tick moves the others
+        state.unparking[queue.number] = queue  # This entry has used its budget, so a tick moves the rest.
 
 
 def _moves_left(state: State, queue: Queue) -> int:
@@ -111,7 +118,7 @@ def _moves_left(state: State, queue: Queue) -> int:
 
 
 def room_made(state: State, queue: Queue) -> None:
-    """Move parked messages into a dead-letter queue that messages have left (D-4)."""
+    """Move parked messages into a dead-letter queue that has room again (D-4)."""
     owner = queue.owner
     if owner is not None and owner.parked.messages:
         unpark(state, owner, limits.MOVES_PER_COMMAND_MAX)
@@ -153,10 +160,10 @@ def _bury(state: State, queue: Queue, piece: Piece, reason: str, messages: int) 
 
 
 def transfer(state: State, source: Queue, target: Queue, piece: Piece, *, messages: int, facts: Facts | None) -> int:
-    """Move up to `messages` from the front of a piece to the target's tail, while there is room.
+    """Move up to `messages` from the front of a range to the target's tail, and return how many left the source.
 
-    Takes them out of the source's counts and records, not out of its lists. A message that is in the target already
-    stays there once (P-6). Returns how many messages have left the source.
+    It stops when the target is full. The messages are removed from the source's counts and records, but not from its
+    lists. A message that is already in the target is not duplicated (P-6).
     """
     left = 0
     for key in range(piece.key, piece.key + messages):
@@ -181,9 +188,9 @@ def _take_in(state: State, target: Queue, position: int, size_bytes: int, facts:
     return True
 
 
-# --- back again ---
+# --- redrive ---
 def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
-    """Decide the return of dead letters, oldest first, to where they came from or to a named queue."""
+    """Decide a redrive of dead letters, oldest first, to their source queue or to a named queue."""
     queues = (command.queue, command.target) if command.target else (command.queue,)
     refused = authorise(state, command.caller, Action.REDRIVE_QUEUE, queues)
     if refused is not None:
@@ -283,12 +290,12 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
         source.counters.redriven += gone
         moved += gone
         if gone < asked:
-            break  # no room
+            break  # The target is full.
     return moved
 
 
 def _next_move(source: Queue, first: Piece, target: str, messages_max: int) -> tuple[str, int]:
-    """Return the queue that the first messages of a piece move to, and how many of them move there together."""
+    """Return the queue that the first messages of a range move to, and how many of them move there together."""
     keys = range(first.key, first.key + min(first.count, messages_max))
     name, alike = next(groupby(_target_name(source, key, target) for key in keys))
     return name, sum(1 for _ in alike)

@@ -1,6 +1,6 @@
-"""When messages that were returned with a delay are ready again, over all queues (O-3).
+"""Schedules the messages that were nacked with a delay, across all queues (O-3).
 
-Computed from the queues, which have the messages, so it is no part of a checkpoint.
+The schedule is derived from the queues, so it is not part of a checkpoint.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,7 +15,7 @@ _MASK: Final = (1 << _BITS) - 1
 
 
 class Delays:
-    """A heap with an entry for each delayed piece: its time, the number of its queue and its key, as one integer."""
+    """A heap with an entry for each delayed range: its time, the number of its queue and its key, as one integer."""
 
     __slots__ = ("_heap",)
 
@@ -23,17 +23,17 @@ class Delays:
         self._heap: list[int] = []
 
     def delay(self, queue: Queue, piece: Piece, until_ms: int) -> None:
-        """Put messages aside until the log time comes."""
+        """Hold messages back until log time `until_ms`."""
         piece.deadline_ms = until_ms
         queue.delayed.add(piece)
         heappush(self._heap, _entry(queue, piece))
 
     def next_due_ms(self) -> int | None:
-        """Return when the next messages are ready again; None: there are none."""
+        """Return when the next messages are ready again, or None if there are none."""
         return self._heap[0] >> 2 * _BITS if self._heap else None
 
     def end(self, numbers: Mapping[int, Queue], now_ms: int, budget: int) -> int:
-        """Make up to `budget` pieces ready whose time has come, in a fixed order, and return their number."""
+        """Make up to `budget` due ranges ready, in a fixed order, and return how many."""
         used = 0
         while used < budget and self._heap and self._heap[0] >> 2 * _BITS <= now_ms:
             entry = heappop(self._heap)
@@ -47,14 +47,14 @@ class Delays:
         return used
 
     def clear(self, queue: Queue) -> None:
-        """Forget all delayed messages of a queue, which are removed."""
+        """Remove all delayed messages of a queue, which are removed."""
         if queue.delayed.messages:
             queue.delayed.clear()
             self._heap = [entry for entry in self._heap if entry >> _BITS & _MASK != queue.number]
             heapify(self._heap)
 
     def rebuild(self, queues: Iterable[Queue]) -> None:
-        """Start again from the messages of the queues."""
+        """Rebuild the heap from the queues."""
         self._heap = [_entry(queue, piece) for queue in queues for piece in queue.delayed]
         heapify(self._heap)
 

@@ -1,7 +1,7 @@
-"""Leases: what a Checkout grants and renews, and how leases end without an answer of the consumer.
+"""Leases: what a Checkout grants and renews, and how leases end without an ack or nack.
 
-Fetching is L-1, L-2, L-5, O-2 and Z-3; the end of a lease is L-4, S-4 and S-5. `dead_letters.fail` says what a failed
-attempt leads to.
+Fetching follows L-1, L-2, L-5, O-2 and Z-3, and lease expiry follows L-4, S-4 and S-5. `dead_letters.fail` handles a
+failed attempt.
 """
 
 from array import array
@@ -25,14 +25,14 @@ from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
 _ID_FIELD_BYTES: Final = 2 + limits.MESSAGE_ID_BYTES
-# Of an encoded message, beside its body.
+# The most bytes that an encoded message needs besides its body.
 _OVERHEAD_MAX: Final = limits.MESSAGE_ID_BYTES + 2 + 2 * (1 + 4)
-_SMALLER_GROUPS: Final = 10  # messages that came back together come in groups of a tenth of their number
+_SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in batches of a tenth of their number.
 
 
 def encoded_bytes(size_bytes: int) -> int:
     """Return what one message adds to an encoded MessageCollection (Z-3)."""
-    body = 1 + _varint_bytes(size_bytes) + size_bytes if size_bytes else 0  # empty: left out
+    body = 1 + _varint_bytes(size_bytes) + size_bytes if size_bytes else 0  # Protobuf omits an empty body.
     inner = _ID_FIELD_BYTES + body
     return 1 + _varint_bytes(inner) + inner
 
@@ -42,7 +42,7 @@ def _varint_bytes(value: int) -> int:
 
 
 class _Basket:
-    """The room that is left in an answer. A message that is larger than a whole answer is sent alone."""
+    """The room left in a response. A message that is larger than a whole response is sent alone."""
 
     __slots__ = ("bytes", "is_full", "messages", "taken")
 
@@ -53,7 +53,7 @@ class _Basket:
         self.is_full = messages <= 0
 
     def take(self, count: int, size_bytes: int) -> int:
-        """Put in as many of `count` messages as fit and return their number. The order of messages allows no gap."""
+        """Take as many of `count` messages as fit, and return how many. None is skipped, to keep the order."""
         each = encoded_bytes(size_bytes)
         fits = min(count, self.messages, self.bytes // each)
         if not self.taken and not fits:
@@ -65,7 +65,7 @@ class _Basket:
         return fits
 
     def take_own(self, count: int, sizes: "array[int]") -> int:
-        """Do the same with messages that have their own sizes; there are as many as may fit by number."""
+        """Like `take`, for messages of different sizes. `sizes` has as many as the message limit allows."""
         ends = list(accumulate(size + _OVERHEAD_MAX for size in sizes))
         fits = bisect_right(ends, self.bytes)
         if not self.taken and not fits:
@@ -77,13 +77,13 @@ class _Basket:
         return fits
 
     def shrink(self, messages: int) -> None:
-        """Take at most so many further messages."""
+        """Limit the number of further messages."""
         self.messages = min(self.messages, messages)
         self.is_full = self.is_full or self.messages <= 0
 
 
 class _Plan:
-    """The pieces that a checkout renews and leases, with numbers of messages. Only the last may be partial."""
+    """The ranges that a checkout renews and leases, with numbers of messages. Only the last may be partial."""
 
     __slots__ = ("fresh", "renewed", "returned")
 
@@ -104,7 +104,7 @@ def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
         return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
         return forbidden(Action.GET_MESSAGES, queue.name)
-    # In version 1, each fetch began with what the caller leased already, so one failed message blocked the others.
+    # In version 1, each fetch first redelivered the caller's leases, so one failing message blocked the others.
     is_repeated = command.repeated or state.version < 2
     holding = queue.holdings.get(caller.consumer)
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
@@ -151,12 +151,12 @@ def _plan_renewals(plan: _Plan, queue: Queue, holding: Holding, basket: _Basket,
         if basket.is_full:
             break
         if _renewed_until(piece, lease_ms, now_ms) <= now_ms:
-            continue  # it cannot be renewed any more (L-5): the next tick returns it
+            continue  # It cannot be renewed any more (L-5), so the next tick requeues it.
         _put(plan.renewed, queue, piece, basket)
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Decide to prolong all leases of a consumer in a queue; a lease that ended meanwhile stays ended."""
+    """Decide the renewal of all of a consumer's leases in a queue. A lease that has ended is not revived."""
     refused = authenticate(state, command.caller)
     if refused is not None:
         return refused
@@ -174,7 +174,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 
 
 def _fitting(queue: Queue, basket: _Basket, key: int, messages: int, size_bytes: int) -> int:
-    """Put in as many messages of a run as fit, and return their number."""
+    """Take as many messages of a run as fit, and return how many."""
     if size_bytes < OWN_SIZES:
         return basket.take(messages, size_bytes)
     return basket.take_own(messages, queue.own_sizes.of(key, min(messages, basket.messages)))
@@ -244,9 +244,9 @@ def _delivery(piece: Piece, position: int, messages: int) -> Delivery:
     return Delivery(position, messages, piece.size_bytes, piece.delivery_count, piece.acquired_count)
 
 
-# --- the end of leases ---
+# --- lease expiry ---
 def holding_of(state: State, queue: Queue, consumer: bytes, deadline_ms: int) -> Holding:
-    """Return the consumer's holding, new if there is none. A tick looks at it at the deadline at the latest."""
+    """Return the consumer's holding, creating it if needed, and schedule a check no later than the deadline."""
     queue.changes()
     holding = queue.holdings.get(consumer)
     if holding is None:
@@ -261,9 +261,9 @@ def holding_of(state: State, queue: Queue, consumer: bytes, deadline_ms: int) ->
 
 
 def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int:
-    """Make ready what a consumer leases, in every queue, up to `budget` pieces; return the work done.
+    """Requeue up to `budget` ranges that a consumer leases in any queue, and return the work done.
 
-    `counted`: each lease is a failed attempt (S-4), otherwise not (S-5).
+    With `counted`, each lease counts as a failed attempt (S-4); otherwise it does not (S-5).
     """
     used = 0
     for number in sorted(state.holders.get(consumer, ())):
@@ -287,14 +287,14 @@ def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int
 
 
 def give_back(queue: Queue, piece: Piece, *, together_max: int = 0) -> None:
-    """Make messages ready without counting a failed attempt."""
+    """Requeue messages without counting a failed attempt."""
     piece.deadline_ms, piece.since_ms = 0, together_max
     queue.counters.returned += piece.count
     queue.returned.add(piece)
 
 
 def drop_holding(state: State, queue: Queue, consumer: bytes) -> None:
-    """Forget an empty holding."""
+    """Remove an empty holding."""
     queue.changes()
     del queue.holdings[consumer]
     state.holdings -= 1
@@ -305,9 +305,9 @@ def drop_holding(state: State, queue: Queue, consumer: bytes) -> None:
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:
-    """End leases whose deadline has passed, in the order of (due time, queue, consumer); return the work done.
+    """Expire overdue leases in the order of (due time, queue, consumer), and return the work done.
 
-    One piece is one unit of work. Of messages that move to a dead-letter queue, each is one.
+    One range is one unit of work, but each dead-lettered message is a unit of its own.
     """
     used = 0
     while used < budget:
@@ -316,7 +316,7 @@ def expire(state: State, now_ms: int, budget: int) -> int:
             break
         _, queue, consumer = due
         left = budget - used - 1
-        if state.sessions.has_ended(consumer):  # its leases are no failed attempts (S-5)
+        if state.sessions.has_ended(consumer):  # Its leases do not count as failed attempts (S-5).
             used += 1 + release(state, consumer, counted=False, budget=left)
         else:
             used += 1 + _expire_holding(state, queue, consumer, now_ms, left)
@@ -336,20 +336,20 @@ def _expire_holding(state: State, queue: Queue, consumer: bytes, now_ms: int, bu
 def _fail_unsettled(
     state: State, queue: Queue, holding: Holding, leases: list[tuple[int, int]], budget: int, *, former: bytes
 ) -> tuple[int, bool]:
-    """End leases, given as (end, key), whose consumer neither settled nor returned the messages.
+    """End leases, given as (deadline, key), whose messages were neither acked nor nacked.
 
-    Of several messages that came in one answer, any one may be the cause. So a failed attempt only
-    counts for a message that is the last unsettled one of its answer. Several return uncounted and come in smaller
-    groups next time, until a message that fails is alone (N-5). In version 1, a failed attempt counts for each.
+    Any message of a batch may be the poison message. So a failed attempt counts only for the last unacked message of a
+    response. If there are several, they are requeued uncounted and redelivered in smaller batches, until the failing
+    one is alone (N-5). In version 1, each counts as a failed attempt.
 
-    `former`: the consumer that may still settle the messages (L-6). Returns the work done, and whether that is all.
+    `former` is the consumer that may still ack or nack them (L-6). Returns the work done and whether all leases ended.
     """
     leases.sort(key=None if state.version >= 2 else itemgetter(1))
     used, answer_ms, together = 0, -1, 1
     for deadline_ms, key in leases:
         if state.version >= 2 and deadline_ms != answer_ms:
             answer_ms, together = deadline_ms, holding.ends[deadline_ms]
-        # The last message of several must not be left to the next tick, which would take it for a single one.
+        # Do not leave the last message of a batch to the next tick, which would count it as delivered alone.
         if used >= budget and (together == 1 or holding.ends[deadline_ms] > 1):
             return used, False
         piece = queue.leased.at(key)
@@ -366,9 +366,9 @@ def _fail_unsettled(
 
 
 def _together_max(state: State, queue: Queue, unsettled: int) -> int:
-    """Return how many messages an answer may have with messages that came back so many together; 0: any number.
+    """Return the largest redelivery batch for this many messages that expired together, or 0 for no limit.
 
-    Dead letters are looked at rather than worked on, so they may always come together.
+    Dead letters are inspected rather than processed, so their batches are never limited.
     """
     if state.version < 2 or queue.dead_letter_of:
         return 0
@@ -376,11 +376,11 @@ def _together_max(state: State, queue: Queue, unsettled: int) -> int:
 
 
 def _cut(state: State, queue: Queue, piece: Piece, budget: int) -> int:
-    """Cut the piece to the messages that this command may still fail, and return their cost. The others stay leased."""
+    """Shorten the range to what this command may still fail, and return the cost. The rest stays leased."""
     limit = dead_letters.delivery_limit(state, queue)
     if queue.dead_letters is None or limit is None or piece.delivery_count + 1 < limit:
         return 1
-    piece.count = min(piece.count, budget)  # each is moved
+    piece.count = min(piece.count, budget)  # Each message is moved separately.
     return piece.count
 
 

@@ -1,8 +1,8 @@
-"""Which message bodies the queues still need. Storage may delete all others from the disk.
+"""Finds the message bodies that the queues still need. Storage may delete all others.
 
-The answer covers a whole range of positions at one moment: a message that moved between two questions would be missed
-by both. A body that is not needed will never be needed again, so an outdated answer names too many bodies, never too
-few. `runs_max` bounds the work, plus a little for each queue that is not empty.
+The result covers a range of positions at one moment, because a message that moved between two queries would be missed
+by both. A dead body never becomes live again, so a stale result names too many bodies, never too few. `runs_max` bounds
+the work, plus a little for each non-empty queue.
 """
 
 from array import array
@@ -17,18 +17,18 @@ from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.util.binary import KEYS, NUMBERS
 
-_RUNS_EACH_MIN: Final = 16  # of each list of a queue, even if the lists before have used up `runs_max`
+_RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
 _Row = tuple[int, int, int]  # position, messages, bytes of each body
 _IsMoved = Callable[[int], bool]  # by key
 
 
 class LiveRuns(NamedTuple):
-    """The needed messages of a range, as disjoint runs by rising position."""
+    """The live messages of a range, as disjoint runs in position order."""
 
     positions: "array[int]"
     counts: "array[int]"
-    body_bytes: int  # of all of them; a message in several queues counts once
-    end: int  # the answer is complete up to this position
+    body_bytes: int  # A message in several queues counts once.
+    end: int  # The result is complete up to this position.
     queues: int = 1  # how many queues were searched; each takes a few microseconds
 
 
@@ -57,9 +57,9 @@ class _Found:
 
 
 def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
-    """Return the needed messages with a position in [start, end).
+    """Return the live messages with a position in [start, end).
 
-    If they take more than about `runs_max` runs, the answer covers only a first part of the range, never nothing.
+    If they need more than about `runs_max` runs, the result covers only a non-empty prefix of the range.
     """
     found = _Found(end, runs_max)
     queues = [queue for queue in state.queues.values() if queue.total and queue.last_key >= start]
@@ -131,7 +131,7 @@ def _size_at(queue: Queue, key: int) -> int:
 
 
 def _union(rows: list[_Row], start: int, end: int) -> LiveRuns:
-    """Join rows by rising position. Messages in several rows count once."""
+    """Join rows in position order. Messages in several rows count once."""
     positions: list[int] = []
     counts: list[int] = []
     total, done = 0, start  # all messages below `done` are counted

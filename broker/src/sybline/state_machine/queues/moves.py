@@ -18,18 +18,18 @@ from sybline.util.binary import KEYS, column_bytes, column_from
 
 CHUNK_RECORDS: Final = 1024
 CHUNK_PAIRS: Final = 1024
-_FACT_NUMBERS: Final = "H"  # 2 bytes
-_SPARE_FACTS: Final = 32  # facts without a record, kept until there are more
+_FACT_NUMBERS: Final = "H"  # Two bytes per number.
+_SPARE_FACTS: Final = 32  # Unreferenced metadata is compacted only beyond this many entries.
 _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no message has
 
 
 class Facts(Stored, frozen=True):
-    """Why a message is in a dead-letter queue (D-2)."""
+    """The dead-letter metadata of a message: where it came from and why (D-2)."""
 
     queue: str  # the queue it came from
     reason: str
-    delivery_count: int  # failed attempts there
-    first_failed_ms: int  # 0: never failed
+    delivery_count: int  # The failed attempts in that queue.
+    first_failed_ms: int  # It is 0 if no attempt failed.
     last_failed_ms: int
 
 
@@ -37,7 +37,7 @@ class MoveRecord(Struct, frozen=True, gc=False):
     """One moved message."""
 
     position: int
-    facts: Facts | None  # None: redriven, an ordinary message again
+    facts: Facts | None  # It is None for a redriven message.
 
 
 class KeyRange(NamedTuple):
@@ -49,7 +49,7 @@ class KeyRange(NamedTuple):
 
 
 class MovesPage(Stored, frozen=True):
-    """Records by rising key. `numbers` counts the facts from 1 on; 0: the record has none."""
+    """Records in key order. `numbers` indexes `facts` from 1, with 0 for a record without metadata."""
 
     keys: bytes
     positions: bytes
@@ -62,7 +62,7 @@ _decoder = msgpack.Decoder(MovesPage)
 
 
 class _MoveChunk(Paged):
-    """Up to CHUNK_RECORDS records by rising key."""
+    """Up to CHUNK_RECORDS records in key order."""
 
     __slots__ = ("facts", "keys", "numbers", "positions")
 
@@ -71,11 +71,11 @@ class _MoveChunk(Paged):
         self.keys = array(KEYS)
         self.positions = array(KEYS)
         self.numbers = array(_FACT_NUMBERS)  # index `facts`
-        # Each once, where messages that share them follow each other.
+        # Consecutive messages with equal metadata share one entry.
         self.facts: list[Facts | None] = [None]
 
     def append(self, key: int, position: int, facts: Facts | None) -> None:
-        """Add a record behind the others."""
+        """Add a record at the end."""
         number = 0
         if facts is not None:
             if self.facts[-1] != facts:
@@ -86,7 +86,7 @@ class _MoveChunk(Paged):
         self.numbers.append(number)
 
     def find(self, key: int) -> int:
-        """Return the place of a key; -1: it has no record."""
+        """Return the index of a key, or -1 if it has no record."""
         at = bisect_left(self.keys, key)
         return at if at < len(self.keys) and self.keys[at] == key else -1
 
@@ -97,7 +97,7 @@ class _MoveChunk(Paged):
             self._forget_facts()
 
     def _forget_facts(self) -> None:
-        """Drop the facts that no record has any more."""
+        """Drop the metadata that no record references."""
         used = sorted({0, *self.numbers})
         numbers = {old: number for number, old in enumerate(used)}
         self.facts = [self.facts[old] for old in used]
@@ -130,7 +130,7 @@ class MoveRecords:
     __slots__ = ("_chunks", "_firsts", "_keys_by_position", "_owner", "_records")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner`: the part whose page leads to the pages of the records."""
+        """`owner` is the part whose page references the pages of the records."""
         self._owner = owner
         self._chunks: list[_MoveChunk] = []
         self._firsts: list[int] = []  # a key at or below the smallest of each chunk
@@ -141,7 +141,7 @@ class MoveRecords:
         return self._records
 
     def __iter__(self) -> Iterator[int]:
-        """Yield the keys of all records, rising."""
+        """Yield the keys of all records, ascending."""
         for chunk in self._chunks:
             yield from chunk.keys
 
@@ -205,7 +205,7 @@ class MoveRecords:
             self.add(key, origin.position, origin.facts)
 
     def get(self, key: int) -> MoveRecord | None:
-        """Return the record of a key; None: published to the queue, its position is the key."""
+        """Return the record of a key, or None if the message was published to this queue."""
         number, at = self._find(key)
         if at < 0:
             return None
@@ -213,16 +213,16 @@ class MoveRecords:
         return MoveRecord(chunk.positions[at], chunk.facts[chunk.numbers[at]])
 
     def facts_of(self, position: int) -> Facts | None:
-        """Return why the message with this position is a dead letter; None: it is none."""
+        """Return the dead-letter metadata of the message at this position, or None if it has none."""
         record = self.get(self.key_of(position))
         return None if record is None else record.facts
 
     def key_of(self, position: int) -> int:
-        """Return the key that a position has in this queue; below zero: no message here can have this position."""
+        """Return the key of a position in this queue, or a negative number if no message here can have it."""
         key = self._keys_by_position.get(position)
         if key is not None:
             return key
-        # This number is the key of a moved message, so no message here has it as its position: the id is invented.
+        # This number is the key of a moved message, so it is no message's position here: the id is bogus.
         return position - _NOWHERE if self.is_moved(position) else position
 
     def by_position(self, position: int, count: int) -> Iterator[KeyRange]:
@@ -245,7 +245,7 @@ class MoveRecords:
         return key if at < 0 else self._chunks[number].positions[at]
 
     def positions_between(self, start: int, end: int) -> Iterator[int]:
-        """Yield the positions of moved messages in [start, end), rising; nothing may change meanwhile."""
+        """Yield the positions of moved messages in [start, end), ascending; do not modify it while iterating."""
         return self._keys_by_position.between(start, end)
 
     def is_moved(self, key: int) -> bool:
@@ -270,7 +270,7 @@ class MoveRecords:
 
 
 class SortedPairs:
-    """Distinct numbers in rising order, each with a value, 16 bytes a pair. A change moves at most one chunk."""
+    """Distinct numbers in ascending order, each with a value, 16 bytes a pair. A change moves at most one chunk."""
 
     __slots__ = ("_firsts", "_numbers", "_values")
 
@@ -322,7 +322,7 @@ class SortedPairs:
         self._values.clear()
 
     def get(self, number: int) -> int | None:
-        """Return the value of a number; None: it is not here."""
+        """Return the value of a number, or None if it is not here."""
         if not self._firsts:
             return None
         at = self._chunk(number)
@@ -337,7 +337,7 @@ class SortedPairs:
         return self._firsts[0] if self._firsts else None
 
     def between(self, start: int, end: int) -> Iterator[int]:
-        """Yield the numbers in [start, end), rising; nothing may change meanwhile."""
+        """Yield the numbers in [start, end), ascending; do not modify it while iterating."""
         if not self._firsts:
             return
         at = self._chunk(start)

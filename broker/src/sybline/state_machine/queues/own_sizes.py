@@ -1,4 +1,4 @@
-"""The sizes of a queue's messages that came in runs where each has its own: 4 bytes a message."""
+"""Stores the sizes of messages in runs with mixed sizes, at 4 bytes per message."""
 
 from array import array
 from bisect import bisect_right
@@ -30,11 +30,11 @@ class OwnSizes:
 
     def __init__(self) -> None:
         self._runs: Table[int, array[int]] = Table(_RUNS_PER_PAGE, _encode)
-        self._firsts: list[int] = []  # rising
-        self._left: dict[int, int] = {}  # messages of each run
+        self._firsts: list[int] = []  # ascending
+        self._left: dict[int, int] = {}  # The number of messages left in each run.
 
     def add(self, key: int, sizes: "array[int]") -> None:
-        """Add a run behind all others. Queues may share the column, which never changes."""
+        """Add a run at the end. Queues may share the column, which never changes."""
         self._runs.put(key, sizes)
         self._firsts.append(key)
         self._left[key] = len(sizes)
@@ -47,14 +47,14 @@ class OwnSizes:
         return found
 
     def leave(self, key: int, messages: int) -> None:
-        """Forget messages. The column of a run goes with the last one."""
+        """Remove messages. A run's column is dropped with its last message."""
         for first, start, stop in list(self._parts(key, messages)):
             self._left[first] -= stop - start
             if not self._left[first]:
                 self._drop(first)
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
-        """Forget all messages but those of the (key, count) ranges given."""
+        """Remove all messages but those of the (key, count) ranges given."""
         self._left = dict.fromkeys(self._firsts, 0)
         for key, messages in kept:
             for first, start, stop in self._parts(key, messages):

@@ -18,7 +18,7 @@ def _encode_order(rows: dict[int, str]) -> bytes:
 
 
 class Parked(Struct, array_like=True, forbid_unknown_fields=True):
-    """Neighbouring messages that were parked for one reason."""
+    """Consecutive messages that were parked for the same reason."""
 
     piece: Piece
     reason: str
@@ -37,8 +37,8 @@ class Parking:
     __slots__ = ("_order", "pieces")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner`: the part whose page leads to the pages of the parked messages."""
-        # The reason of each piece, by the key behind its last message: that key stays while the first messages leave.
+        """`owner` is the part whose page references the pages of the parked messages."""
+        # The reason of each range, by its end key, which stays the same while its first messages leave.
         self._order: Table[int, str] = Table(_PARKED_PER_PAGE, _encode_order)
         self.pieces = Pieces(owner)
 
@@ -56,16 +56,16 @@ class Parking:
         return piece
 
     def first(self) -> Parked:
-        """Return the piece that moves next."""
+        """Return the range that moves next."""
         return next(iter(self))
 
     def add(self, parked: Parked) -> None:
-        """Park behind all others."""
+        """Park at the end."""
         self.pieces.add(parked.piece)
         self._order.put(parked.piece.end, parked.reason)
 
     def take(self, messages: int) -> None:
-        """Remove the first `messages` of the first piece."""
+        """Remove the first `messages` of the first range."""
         piece = self.first().piece
         if messages == piece.count:
             self._order.remove(piece.end)
@@ -78,7 +78,7 @@ class Parking:
         self.pieces.clear()
 
     def capture(self, capture: Capture) -> ParkingPages:
-        """Include all parked messages and return what leads to their pages."""
+        """Include all parked messages and return their page references."""
         return ParkingPages(self._order.capture(capture), self.pieces.capture(capture))
 
     def load_pages(self, saved: ParkingPages, reader: PageReader) -> None:

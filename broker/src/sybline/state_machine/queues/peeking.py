@@ -1,4 +1,4 @@
-"""Looking at the messages of a queue in their order, without taking them. Reads only."""
+"""Random access to the messages of a queue: peeking in queue order, and taking out selected ready messages."""
 
 from collections.abc import Iterator
 from heapq import merge
@@ -19,21 +19,21 @@ _END = 1 << 64  # above every key
 class Peeked(Struct, frozen=True):
     """One message as a listing shows it."""
 
-    key: int  # place in the queue
-    position: int  # names it for clients
+    key: int  # The order key in the queue.
+    position: int  # The message id that clients see.
     state: str
     size_bytes: int
     delivery_count: int  # failed attempts
     acquired_count: int  # leases granted
     entered_ms: int  # log time, to the second
-    facts: Facts | None  # why it is in this dead-letter queue
-    holder: bytes  # the consumer that leases it; b"": none does
+    facts: Facts | None  # The dead-letter metadata, if any.
+    holder: bytes  # The consumer that leases it, or b"".
 
 
 def peek(queue: Queue, after: int, holder: bytes = b"") -> Iterator[Peeked]:
-    """Yield the messages with a key above `after`; nothing may change meanwhile.
+    """Yield the messages with a key above `after`. The queue must not change meanwhile.
 
-    `holder`: only those that this consumer leases.
+    With `holder`, only the messages that this consumer leases are yielded.
     """
     leased = ((piece, LEASED) for piece in queue.leased.overlapping(after + 1, _END))
     found = (each for each in leased if each[0].holder == holder) if holder else _merge_all(queue, after, leased)

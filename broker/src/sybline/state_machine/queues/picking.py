@@ -8,7 +8,7 @@ from sybline.state_machine.queues.queue import Queue
 
 
 def ready_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[Piece]:
-    """Yield those of the messages that are ready, each as a piece of its own. It may be taken before the next one."""
+    """Yield each of these messages that is ready, as its own range. It may be taken before the next is yielded."""
     for position in (each.position + number for each in positions for number in range(each.count)):
         key = queue.moves.key_of(position)
         piece = queue.returned.at(key) if key >= 0 else None
@@ -21,7 +21,7 @@ def ready_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[Piece
 
 
 def take(queue: Queue, piece: Piece) -> None:
-    """Take a ready message out of its list. The caller has to let it leave the queue."""
+    """Remove a ready message from its list. The caller must also call `Queue.leave`."""
     if queue.returned.at(piece.key) is not None:
         queue.returned.remove(piece)
     else:

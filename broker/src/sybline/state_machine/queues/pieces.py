@@ -1,8 +1,8 @@
-"""Messages with a history, as pieces: leased ones, and ready ones that were leased before.
+"""Ranges of messages with a delivery history: leased ones, and ready ones that were leased before.
 
-A piece is a run of messages with consecutive order keys, equal size and equal history. It is cut only if a command
-treats its messages differently. `Pieces` stores them sorted by key, packed into chunks. A `Piece` is a copy: changing
-it changes nothing in `Pieces`. This module knows nothing of queues or rules.
+A range is a run of messages with consecutive order keys, equal size and equal history. It is split only if a command
+treats its messages differently. `Pieces` stores ranges sorted by key, packed into chunks. A `Piece` is a copy, so
+changing it does not change the set. This module knows nothing of queues or rules.
 """
 
 import struct
@@ -18,20 +18,20 @@ from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_PIECES: Final = 1024
-_SPARE_HISTORIES: Final = 32  # histories without a piece, kept until there are more
+_SPARE_HISTORIES: Final = 32  # Unreferenced histories are compacted only beyond this many.
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
-_HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a piece, in their order
+_HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a range, in their order
 _SINCE_FIELD: Final = 4  # of a history
-_PAGE: Final = struct.Struct("<II")  # pieces, histories
-ATTEMPTS_MAX: Final = (1 << 32) - 1  # of one message: a history has 32 bits for the number
+_PAGE: Final = struct.Struct("<II")  # ranges, histories
+ATTEMPTS_MAX: Final = (1 << 32) - 1  # A history stores the number of attempts in 32 bits.
 
 
 class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=False):
-    """`count` messages from `key` on.
+    """`count` messages starting at `key`.
 
-    `holder` of leased messages: the consumer that leases them. Of ready messages: the consumer whose lease expired,
-    which may still settle them (L-6). If `avoid_until_ms` is set: the consumer that returned them, which does not get
-    them until then (N-6). b"": there is none; no consumer has this id (N-7).
+    For leased messages, `holder` is the consumer that leases them. For ready messages, it is the consumer whose lease
+    expired, which may still ack or nack them (L-6). If `avoid_until_ms` is set, it is the consumer that nacked them,
+    which does not get them until then (N-6). It is b"" for no holder; no consumer has that id (N-7).
     """
 
     key: int
@@ -41,27 +41,27 @@ class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=Fa
     delivery_count: int = 0  # failed attempts
     acquired_count: int = 0  # leases granted
     holder: bytes = b""
-    deadline_ms: int = 0  # leased: when the lease ends
-    since_ms: int = 0  # leased: when the lease was granted, renewals not counted (L-5); ready: see `together_max`
+    deadline_ms: int = 0  # When the lease expires.
+    since_ms: int = 0  # When the lease was first granted (L-5). For ready messages, see `together_max`.
     avoid_until_ms: int = 0
     first_failed_ms: int = 0
     last_failed_ms: int = 0
 
     @property
     def end(self) -> int:
-        """Return the key behind the last message."""
+        """Return the key after the last message."""
         return self.key + self.count
 
     @property
     def together_max(self) -> int:
-        """Return how many messages an answer with these ready ones may have (N-5); 0: any number.
+        """Return the largest batch in which these ready messages are redelivered (N-5), or 0 for no limit.
 
         It is stored in `since_ms`, because a ready message has no lease.
         """
         return self.since_ms
 
     def is_withheld_from(self, consumer: bytes, now_ms: int) -> bool:
-        """Return whether the consumer returned these ready messages and does not get them yet (N-6)."""
+        """Return whether the consumer nacked these messages and must not get them yet (N-6)."""
         return self.avoid_until_ms > now_ms and self.holder == consumer
 
     def drop(self, count: int) -> None:
@@ -71,7 +71,7 @@ class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=Fa
 
 
 class _PieceChunk(Paged):
-    """Up to CHUNK_PIECES pieces. Each history is stored once for neighbours that went through the same commands."""
+    """Up to CHUNK_PIECES ranges. Each history is stored once for neighbours that went through the same commands."""
 
     __slots__ = ("counts", "histories", "keys", "rows")
 
@@ -83,24 +83,24 @@ class _PieceChunk(Paged):
         self.histories: list[bytes] = []
 
     def piece(self, at: int) -> Piece:
-        """Return a piece as a value."""
+        """Return a range as a value."""
         size_bytes, entered_s, history = _ROW.unpack_from(self.rows, at * _ROW.size)
         return Piece(self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history]))
 
     def earliest_since_ms(self) -> int:
-        """Return the smallest `since_ms`. Every listing asks for it, so this builds no pieces."""
+        """Return the smallest `since_ms`. Every listing asks for it, so this builds no ranges."""
         used = {history for _, _, history in _ROW.iter_unpack(self.rows)}
         return int(min(_HISTORY.unpack(self.histories[history])[_SINCE_FIELD] for history in used))
 
     def insert(self, at: int, piece: Piece) -> None:
-        """Insert a piece before the one at `at`."""
+        """Insert a range before the one at `at`."""
         start = at * _ROW.size
         self.keys.insert(at, piece.key)
         self.counts.insert(at, piece.count)
         self.rows[start:start] = self._row(piece)
 
     def replace(self, at: int, piece: Piece) -> None:
-        """Give the piece at `at` another history."""
+        """Give the range at `at` another history."""
         start = at * _ROW.size
         self.rows[start : start + _ROW.size] = self._row(piece)
 
@@ -123,7 +123,7 @@ class _PieceChunk(Paged):
         return _ROW.pack(piece.size_bytes, piece.entered_s, len(self.histories) - 1)
 
     def _forget_histories(self) -> None:
-        """Drop the histories that no piece has any more."""
+        """Drop the histories that no range has any more."""
         numbers: dict[bytes, int] = {}
         rows = bytearray()
         for size_bytes, entered_s, old in _ROW.iter_unpack(self.rows):
@@ -132,7 +132,7 @@ class _PieceChunk(Paged):
         self.rows, self.histories = rows, list(numbers)
 
     def remove(self, at: int, key: int, end: int) -> bool:
-        """Remove the messages in [key, end) from the piece at `at`. Return whether messages behind them are left."""
+        """Remove the messages in [key, end) from the range at `at`. Return whether messages behind them are left."""
         first, last = self.keys[at], self.keys[at] + self.counts[at]
         row = slice(at * _ROW.size, (at + 1) * _ROW.size)
         if first < key:
@@ -148,7 +148,7 @@ class _PieceChunk(Paged):
         return end < last
 
     def cut(self, at: int) -> "_PieceChunk":
-        """Keep the pieces before `at` and return the others."""
+        """Keep the ranges before `at` and return the others."""
         rest = _PieceChunk()
         rest.keys, self.keys = self.keys[at:], self.keys[:at]
         rest.counts, self.counts = self.counts[at:], self.counts[:at]
@@ -165,7 +165,7 @@ class _PieceChunk(Paged):
 
     @classmethod
     def decode(cls, page: bytes) -> "_PieceChunk":
-        """Return the pieces in a page."""
+        """Return the ranges in a page."""
         pieces, histories = _PAGE.unpack_from(page)
         ends = [_PAGE.size]
         for row_bytes in (8, 4, _ROW.size):
@@ -180,20 +180,20 @@ class _PieceChunk(Paged):
 
 
 class Pieces:
-    """Disjoint pieces sorted by key; in chunks, so that a change moves at most one of them."""
+    """Disjoint ranges sorted by key; in chunks, so that a change moves at most one of them."""
 
     __slots__ = ("_chunks", "_firsts", "_owner", "messages")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner`: the part whose page leads to the pages of the pieces."""
+        """`owner` is the part whose page references the pages of the ranges."""
         self._owner = owner
         self._firsts: list[int] = []  # smallest key of each chunk
         self._chunks: list[_PieceChunk] = []
         self.messages = 0
 
-    # --- changing ---
+    # --- mutations ---
     def add(self, piece: Piece) -> None:
-        """Add a piece that overlaps none."""
+        """Add a range that overlaps none."""
         self._owner.changes()
         self.messages += piece.count
         number, at = self._place_for(piece.key)
@@ -204,7 +204,7 @@ class Pieces:
             self._firsts[number] = piece.key
 
     def _place_for(self, key: int) -> tuple[int, int]:
-        """Return the number of a chunk with room, and the place in it, where a piece with this key belongs."""
+        """Return the number of a chunk with room, and the place in it, where a range with this key belongs."""
         if not self._firsts:
             self._open_chunk(0, key, _PieceChunk())
             return 0, 0
@@ -213,7 +213,7 @@ class Pieces:
         at = bisect_right(chunk.keys, key)
         if len(chunk.keys) < CHUNK_PIECES:
             return number, at
-        # If keys come in rising order, full chunks stay full. If they come in falling order, the next chunk fills up.
+        # If keys come in ascending order, full chunks stay full. If they come in falling order, the next chunk fills up.
         if at == len(chunk.keys):
             number += 1
             if number == len(self._chunks) or len(self._chunks[number].keys) == CHUNK_PIECES:
@@ -233,7 +233,7 @@ class Pieces:
         self._chunks.insert(number, chunk)
 
     def remove(self, part: Piece) -> bool:
-        """Remove messages of one stored piece. Return whether messages behind them are left in that piece."""
+        """Remove messages of one stored range. Return whether messages behind them are left in that range."""
         self._owner.changes()
         number, at = self._find(part.key)
         chunk = self._chunks[number]
@@ -249,7 +249,7 @@ class Pieces:
         return is_left
 
     def replace(self, piece: Piece) -> None:
-        """Give the stored piece with this key and count the history of `piece`."""
+        """Give the stored range with this key and count the history of `span`."""
         self._owner.changes()
         number, at = self._find(piece.key)
         chunk = self._chunks[number]
@@ -263,9 +263,9 @@ class Pieces:
         self._chunks.clear()
         self.messages = 0
 
-    # --- asking ---
+    # --- queries ---
     def at(self, key: int) -> Piece | None:
-        """Return the piece that covers the key."""
+        """Return the range that covers the key."""
         if not self._firsts:
             return None
         chunk = self._chunks[self._chunk(key)]
@@ -275,7 +275,7 @@ class Pieces:
         return chunk.piece(at)
 
     def part(self, start: int, end: int) -> tuple[int, Piece | None]:
-        """Return the end of the first part of [start, end), and the piece that covers this part; None: none does."""
+        """Return the end of the first part of [start, end), and the range that covers this part, if any."""
         if not self._firsts:
             return end, None
         number, at = self._find(start)
@@ -292,7 +292,7 @@ class Pieces:
         return end, None
 
     def overlapping(self, start: int, end: int) -> Iterator[Piece]:
-        """Yield the pieces with a key in [start, end), in order; nothing may change meanwhile."""
+        """Yield the ranges with a key in [start, end), in order; do not modify it while iterating."""
         if not self._firsts:
             return
         number = self._chunk(start)
@@ -308,11 +308,11 @@ class Pieces:
             number, at = number + 1, 0
 
     def first(self) -> Piece | None:
-        """Return the piece with the smallest key."""
+        """Return the range with the smallest key."""
         return self._chunks[0].piece(0) if self._chunks else None
 
     def earliest_since_ms(self) -> int | None:
-        """Return the smallest `since_ms` of all pieces; None: there are none."""
+        """Return the smallest `since_ms` of all ranges, or None if there are none."""
         return min((chunk.earliest_since_ms() for chunk in self._chunks), default=None)
 
     def __iter__(self) -> Iterator[Piece]:
@@ -321,20 +321,20 @@ class Pieces:
                 yield chunk.piece(at)
 
     def __len__(self) -> int:
-        """Return the number of pieces."""
+        """Return the number of ranges."""
         return sum(len(chunk.keys) for chunk in self._chunks)
 
     def _chunk(self, key: int) -> int:
         return max(bisect_right(self._firsts, key) - 1, 0)
 
     def _find(self, key: int) -> tuple[int, int]:
-        """Return the place of the piece that covers a key."""
+        """Return the place of the range that covers a key."""
         number = self._chunk(key)
         return number, bisect_right(self._chunks[number].keys, key) - 1
 
     # --- checkpoints ---
     def capture(self, capture: Capture) -> bytes:
-        """Include all pieces and return the numbers of their pages."""
+        """Include all ranges and return the numbers of their pages."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load_pages(self, pages: bytes, reader: PageReader) -> None:

@@ -1,4 +1,4 @@
-"""Publishing: Enqueue stores a batch in every queue of its keys, or nowhere (P-1 to P-8, R-1).
+"""Publishing: Enqueue stores a batch in every queue of its keys, or in none (P-1 to P-8, R-1).
 
 The cost grows with the number of runs, not of messages. Bodies stay in the log entry.
 """
@@ -22,7 +22,7 @@ from sybline.util.binary import NUMBERS, column_from
 
 _KEYS_NAMED_MAX = 10
 _ALL: Final = MappingProxyType[int, int]({})
-_SIZES_PER_RUN: Final = 16  # so many sizes cost a queue about as much as a run
+_SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
 WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_FITS)
 
 
@@ -31,7 +31,7 @@ class _Part(NamedTuple):
 
     run: EnqueueRun
     body_bytes: int
-    own_sizes: "array[int] | None"  # of each message, unless all have the same
+    own_sizes: "array[int] | None"  # The size of each message, unless all are equal.
 
 
 class _Load:
@@ -79,7 +79,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
-    """Decide a frame of a publish stream. A message goes to all queues of its key, or is refused alone."""
+    """Decide a frame of a publish stream. Each message goes to all queues of its key, or is rejected alone."""
     refused = authenticate(state, command.caller)
     if refused is not None:
         return refused
@@ -127,13 +127,13 @@ def _read_parts(command: EnqueueFrame) -> list[_Part]:
 
 
 def _refuse_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) -> dict[int, KeyRefused]:
-    """Return why messages of some routing keys cannot be stored, by the number of the key.
+    """Return the rejections of a frame, by routing key number.
 
-    The first messages of a key are stored if there is room for them. Otherwise a frame of many callers would be refused
-    by a queue that has room for some, however often they try.
+    The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
+    that batches many callers, however often they retry.
     """
     refusals: dict[int, KeyRefused] = {}
-    messages: dict[int, int] = defaultdict(int)  # this and the next two: of each key
+    messages: dict[int, int] = defaultdict(int)  # These three are per key.
     body_bytes: dict[int, int] = defaultdict(int)
     runs: dict[int, int] = defaultdict(int)
     for run, run_bytes, own_sizes in parts:
@@ -161,7 +161,7 @@ def _refuse_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) ->
 
 
 def _single_sizes(number: int, parts: Iterable[_Part]) -> Iterator[tuple[int, int]]:
-    """Yield the messages of a key as numbers of messages that share a size, and this size."""
+    """Yield the messages of a key as (count, size) pairs."""
     for run, _, own_sizes in parts:
         if run.key_number != number:
             continue
@@ -172,7 +172,7 @@ def _single_sizes(number: int, parts: Iterable[_Part]) -> Iterator[tuple[int, in
 
 
 def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _Load]) -> KeyRefused:
-    """Load the first messages of a key, as many as each of its queues has room for, and refuse the others."""
+    """Accept as many leading messages of a key as fit all its queues, and reject the rest."""
     stored = 0
     for messages, size_bytes in sizes:
         fits = min(messages, *(_room(queue, load, size_bytes) for queue, load in loads.items()))
@@ -195,7 +195,7 @@ def _room(queue: Queue, load: _Load, size_bytes: int) -> int:
 
 
 def _full(queue: Queue, load: _Load, size_bytes: int) -> Refused | None:
-    """Return why the queue cannot take one more message besides the load; None: it can."""
+    """Return why the queue cannot take one more message besides the load, or None if it can."""
     config = queue.config
     if queue.total + load.messages >= config.size:
         return Refused(Reason.QUEUE_FULL, queue.name, (config.size, queue.total + load.messages, 1))
@@ -205,7 +205,7 @@ def _full(queue: Queue, load: _Load, size_bytes: int) -> Refused | None:
 
 
 def _count_full_queues(state: State, command: EnqueueFrame, refusals: Mapping[int, KeyRefused]) -> None:
-    """Count the messages that found no room, because the counter shows an operator that the queue is too small."""
+    """Count the messages rejected by full queues, which shows an operator that a queue is too small."""
     messages = Counter[int]()
     for run in command.runs:
         if run.key_number in refusals:
@@ -231,9 +231,9 @@ def _refuse_key(state: State, caller: Caller, key: str) -> Refused | None:
 
 
 def refuse_runs(runs: int) -> Refused | None:
-    """Return why a batch with so many runs is refused; None: it is not.
+    """Return a rejection if a batch has too many runs.
 
-    The API asks first, with the runs of the batch alone. Apply counts them once for each queue that they enter.
+    The API checks first, counting each run once. Apply counts it once for each queue that it enters.
     """
     if runs <= limits.PUBLISHED_RUNS_MAX:
         return None
@@ -255,13 +255,13 @@ def _check_runs(command: Enqueue) -> None:
 
 
 def reply_to_repeat(state: State, command: Enqueue) -> AnyReply | None:
-    """Return the reply to a publish whose idempotency key was used before, or cannot be used; None: it is a new one."""
+    """Return the reply to a publish whose idempotency key is a duplicate or unusable, or None if the key is new."""
     found = state.idempotency.find(command.caller.user, command.idempotency_key, command.digest, state.now_ms)
     return Enqueued(found, duplicate=True) if isinstance(found, int) else found
 
 
 def _count_runs(state: State, command: Enqueue) -> int:
-    """Return how many runs all queues together would store. That is the cost of the command, which runs to its end."""
+    """Return how many runs all queues would store, which is the cost of this uninterruptible command."""
     queues = [len(state.routing.keys[key]) for key in command.routing_keys]
     return sum(queues[run.key_number] for run in command.runs)
 
@@ -291,7 +291,7 @@ def _no_room(queue: Queue, load: _Load) -> Refused | None:
 
 
 def _count_refusal(state: State, queue: Queue, load: _Load, refused: Refused) -> Effect:
-    """Return the refusal, counted, because the counter shows an operator that the queue is too small."""
+    """Return an effect that counts the rejection, which shows an operator that the queue is too small."""
 
     def change() -> AnyReply:
         queue.count_rejected(refused.reason.value, load.messages, state.now_ms)
@@ -310,7 +310,7 @@ def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
 def _store_runs(
     state: State, meta: Meta, command: Enqueue, parts: Iterable[_Part], *, first: Mapping[int, int] = _ALL
 ) -> None:
-    """Put all messages into the queues of their keys. `first`: of the keys with these numbers, only so many."""
+    """Append the messages to the queues of their keys. `first` limits the count for some key numbers."""
     position = meta.index * limits.BATCH_MESSAGES_MAX
     keys = state.routing.keys
     left = dict(first)

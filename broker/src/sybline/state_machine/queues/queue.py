@@ -1,10 +1,10 @@
-"""One queue: its messages by state, its counters, and the simple steps that move messages between states.
+"""One queue: its messages by state, its counters, and the transitions between states.
 
-A message is ready, leased, delayed or parked. A ready message is fresh if it was never leased, otherwise returned.
-Messages enter `fresh` at its tail and leave it at its head. So the key of every message with a history is below the key
-of every fresh one. The steps cannot fail once they are decided, and hold no rules.
+A message is ready, leased, delayed or parked. A ready message is in `fresh` if it was never leased, and otherwise in
+`returned` (requeued). Messages enter `fresh` at its tail and leave at its head, so every message with a history has a
+lower key than every fresh one. The transitions contain no rules and cannot fail.
 
-A queue has a page of its own. Call `changes` before changing one of its fields directly.
+A queue has its own page. Call `changes` before modifying one of its fields directly.
 """
 
 from array import array
@@ -35,7 +35,7 @@ class QueueConfig(Stored, frozen=True):
     size: int  # messages, in every state
     retry_limit: int  # -1: no limit; 0: the client set none, see `dead_letters.delivery_limit`
     dead_letter: bool
-    max_bytes: int  # 0: no limit
+    max_bytes: int  # 0 means no limit
 
 
 class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
@@ -43,16 +43,16 @@ class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
 
     published: int = 0
     moved_in: int = 0  # by dead-lettering or redrive
-    merged: int = 0  # moved here although the message was here already (P-6)
+    merged: int = 0  # Moved here although the message was here already (P-6).
     delivered: int = 0  # leases granted; renewals do not count
     redelivered: int = 0  # leases granted of messages that were leased before
     settled: int = 0
-    returned: int = 0  # leases that ended without settle, discard or purge
-    over_limit: int = 0  # returned although at the limit, because there is no dead-letter queue (N-3)
+    returned: int = 0  # Leases that ended without an ack, reject or purge.
+    over_limit: int = 0  # Requeued at the attempt limit, because there is no dead-letter queue (N-3).
     redriven: int = 0  # moved out by redrive
     dead_lettered: dict[str, int] = {}  # moved to the dead-letter queue, by reason; parked ones do not count yet
     removed: dict[str, int] = {}  # removed without an ack, by reason
-    refused: dict[str, int] = {}  # messages of refused publishes, by reason
+    refused: dict[str, int] = {}  # Messages of rejected publishes, by reason.
 
     def copied(self) -> "QueueCounters":
         """Return a copy that no later command changes."""
@@ -72,21 +72,21 @@ class Holding:
     __slots__ = ("deadlines", "due_ms", "ends", "messages")
 
     def __init__(self, due_ms: int) -> None:
-        self.due_ms = due_ms  # at or before the earliest deadline of its pieces
+        self.due_ms = due_ms  # at or before the earliest deadline of its ranges
         self.messages = 0
-        self.deadlines: dict[int, int] = {}  # key of each piece -> end of its lease, in no particular order
-        # End of a lease -> messages leased until then. These came in one answer: the next answer has a later end.
+        self.deadlines: dict[int, int] = {}  # Maps each range's key to its lease deadline, unordered.
+        # Maps a deadline to its message count. Those messages came in one response, as the next has a later deadline.
         self.ends: dict[int, int] = {}
 
     def add(self, piece: Piece) -> None:
-        """Add a leased piece."""
+        """Add a leased range."""
         self.deadlines[piece.key] = piece.deadline_ms
         self.ends[piece.deadline_ms] = self.ends.get(piece.deadline_ms, 0) + piece.count
         self.messages += piece.count
 
     def remove(self, part: Piece, *, is_rest_left: bool) -> None:
-        """Remove messages of one leased piece. `is_rest_left`: messages behind them stay leased."""
-        self.deadlines.pop(part.key, None)  # there is none if the leased piece begins before the part
+        """Remove messages of one leased range. `is_rest_left` means that later messages of it stay leased."""
+        self.deadlines.pop(part.key, None)  # there is none if the leased range begins before the part
         if is_rest_left:
             self.deadlines[part.end] = part.deadline_ms
         self.ends[part.deadline_ms] -= part.count
@@ -95,18 +95,18 @@ class Holding:
         self.messages -= part.count
 
     def sorted_keys(self) -> list[int]:
-        """Return the keys of its pieces."""
+        """Return the keys of its ranges."""
         return sorted(self.deadlines)
 
 
 class QueuePage(Stored, frozen=True):
-    """A queue without its messages. Columns of page numbers lead to these."""
+    """A queue without its messages, which it references by columns of page numbers."""
 
     number: int
     name: str
     config: QueueConfig
     dead_letter_of: str
-    owner: str  # "": none
+    owner: str  # It is empty if there is none.
     producers: list[str] | None  # sorted
     consumers: list[str] | None
     fresh: RunsPages
@@ -160,30 +160,30 @@ class Queue(Paged):
 
     def __init__(self, number: int, name: str, config: QueueConfig, dead_letter_of: str) -> None:
         super().__init__()
-        self.number = number  # a queue that is created again under this name has another one (Q-6)
+        self.number = number  # A queue that is recreated with this name gets a new number (Q-6).
         self.name = name
         self.config = config
         self.declared: QueueConfig | None = None  # the first settings, if they were changed since
-        self.dead_letter_of = dead_letter_of  # name of the owner it was made for; "": ordinary
-        self.owner: Queue | None = None  # dead-letter queue: the owner, while it exists
+        self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
+        self.owner: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
         self.keys: dict[str, None] = {}  # routing keys bound to it
-        self.producers: frozenset[str] | None = None  # None: no restriction (A-5)
+        self.producers: frozenset[str] | None = None  # None means no restriction (A-5)
         self.consumers: frozenset[str] | None = None
         self.fresh = Runs(self)
         self.returned = Pieces(self)
         self.leased = Pieces(self)
-        self.delayed = Pieces(self)  # returned with a delay; see `delays.py`
+        self.delayed = Pieces(self)  # Nacked with a delay; see `delays.py`.
         self.parked = Parking(self)
-        self.own_sizes = OwnSizes()  # of messages that share a run, but no size
+        self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages
         self.last_key = -1  # largest key ever given
-        # Log time of the last publish that found no room. It is only shown: no rule reads it, and no checkpoint has it.
+        # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
         self._counters = QueueCounters()
-        self._pages = array(PAGE_NUMBERS)  # the pages that its own page leads to
+        self._pages = array(PAGE_NUMBERS)  # The pages that its own page references.
 
     @property
     def counters(self) -> QueueCounters:
@@ -196,7 +196,7 @@ class Queue(Paged):
         """Return the counters, for reading them only."""
         return self._counters
 
-    # --- asking ---
+    # --- queries ---
     @property
     def with_history(self) -> tuple[Pieces, ...]:
         """All messages but the fresh ones."""
@@ -248,7 +248,7 @@ class Queue(Paged):
     def enter(
         self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
     ) -> None:
-        """Add messages at the tail, as fresh ones. `own_sizes`: of each, if `size_bytes` says that there are."""
+        """Append fresh messages. `own_sizes` has their sizes if `size_bytes` has the OWN_SIZES bit."""
         self.fresh.append(key, messages, size_bytes, min(now_ms // 1000, _SECOND_MAX))
         if own_sizes is not None:
             self.own_sizes.add(key, own_sizes)
@@ -261,25 +261,25 @@ class Queue(Paged):
         self.last_rejected_ms = now_ms
 
     def next_key(self, index: int) -> int | None:
-        """Return the key for a message that this log entry moves in; None: the entry has no numbers left."""
+        """Return the key for a message that this log entry moves in, or None if the entry has no keys left."""
         key = max(self.last_key + 1, index * limits.BATCH_MESSAGES_MAX)
         return key if key < (index + 1) * limits.BATCH_MESSAGES_MAX else None
 
     # --- leased ---
     def lease(self, holding: Holding, piece: Piece) -> None:
-        """Add a piece that is leased from now on."""
+        """Add a range that is leased from now on."""
         self.leased.add(piece)
         holding.add(piece)
 
     def leased_pieces(self, holding: Holding) -> Iterator[Piece]:
-        """Yield the pieces of a holding by rising key. A piece may be changed once it was yielded."""
+        """Yield the ranges of a holding in key order. A range may be changed once it was yielded."""
         for key in holding.sorted_keys():
             piece = self.leased.at(key)
             assert piece is not None
             yield piece
 
     def renew(self, piece: Piece, messages: int, deadline_ms: int) -> None:
-        """Prolong the lease of the first messages of a leased piece. `piece` stands for these messages afterwards."""
+        """Renew the lease of the first messages of a range, and shorten `span` to those messages."""
         holding = self.holdings[piece.holder]
         if messages < piece.count:
             piece.count = messages
@@ -293,12 +293,12 @@ class Queue(Paged):
             self.leased.replace(piece)
 
     def end_lease(self, part: Piece) -> None:
-        """Take out messages of one leased piece. The caller has to put them somewhere: they are in no state now."""
+        """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
         self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))
 
     # --- out ---
     def leave(self, key: int, messages: int, size_bytes: int) -> None:
-        """Forget messages that were taken out of their state."""
+        """Remove messages that were taken out of their state."""
         self.changes()
         self.bytes -= self.body_bytes(key, messages, size_bytes)
         if size_bytes >= OWN_SIZES:
@@ -348,7 +348,7 @@ class Queue(Paged):
             [(key, self.moves.get(key)) for key in self.moves],
             sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             self._counters,
-            # Left out without need, so that members of the first release dump the same bytes.
+            # Omitted when unused, so that release 0.1.0 dumps the same bytes.
             *(() if self.declared is None else (self.declared,)),
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
@@ -367,7 +367,7 @@ class Queue(Paged):
         queue.leased.load_pages(saved.leased, reader)
         queue.delayed.load_pages(saved.delayed, reader)
         queue.parked.load_pages(saved.parked, reader)
-        if saved.own_sizes:  # otherwise all runs would be looked at in vain
+        if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
             queue.own_sizes.load(saved.own_sizes, reader)
             queue.own_sizes.keep_only(queue.with_own_sizes())
         queue.moves.load_pages(saved.moves, reader)

@@ -1,8 +1,8 @@
-"""Messages that were never leased, as columnar runs: the bulk of a queue in 20 bytes a run.
+"""Messages that were never leased, stored as columnar runs of 20 bytes each. They are the bulk of a queue.
 
-A run is a number of messages with consecutive order keys, equal size and the same time of entry. Runs enter at the tail
-with rising keys and leave at the head, both in constant time: the columns are cut into chunks, and a chunk whose runs
-are all gone is dropped. This module knows nothing of positions, leases or queues.
+A run is a number of messages with consecutive order keys, equal size and the same entry time. Runs enter at the tail
+and leave at the head, both in constant time: the columns are divided into chunks, and an exhausted chunk is dropped.
+This module knows nothing of positions, leases or queues.
 """
 
 from array import array
@@ -97,12 +97,12 @@ class _RunChunk(Paged):
 
 
 class Runs:
-    """A queue of runs with rising keys."""
+    """A queue of runs with ascending keys."""
 
     __slots__ = ("_chunks", "_head", "_owner", "_taken", "messages")
 
     def __init__(self, owner: Paged) -> None:
-        """`owner`: the part whose page leads to the pages of the runs."""
+        """`owner` is the part whose page references the pages of the runs."""
         self._owner = owner
         self._chunks: list[_RunChunk] = []
         self._head = 0  # runs of the first chunk that are gone
@@ -110,7 +110,7 @@ class Runs:
         self.messages = 0
 
     def append(self, key: int, count: int, size_bytes: int, entered_s: int) -> None:
-        """Add messages behind all others. `key` is above all keys so far."""
+        """Add messages at the end. `key` is above all keys so far."""
         self._owner.changes()
         self.messages += count
         chunks = self._chunks
@@ -197,7 +197,7 @@ class Runs:
         self.messages = 0
 
     def iterate(self, start: int = 0) -> Iterator[Run]:
-        """Yield the runs from head to tail that end behind the key `start`; nothing may change meanwhile."""
+        """Yield the runs from head to tail that end behind the key `start`; do not modify it while iterating."""
         head, taken = self._head, self._taken
         for chunk in self._chunks:
             if chunk.keys[-1] + chunk.counts[-1] > start:
@@ -212,11 +212,11 @@ class Runs:
         return next(self.iterate(), None)
 
     def first_key(self) -> int | None:
-        """Return the smallest key; None: there are no messages."""
+        """Return the smallest key, or None if there are no messages."""
         return self._chunks[0].keys[self._head] + self._taken if self._chunks else None
 
     def last_key(self) -> int | None:
-        """Return the largest key; None: there are no messages."""
+        """Return the largest key, or None if there are no messages."""
         if not self._chunks:
             return None
         chunk = self._chunks[-1]
@@ -255,7 +255,7 @@ class Runs:
             at += 1
 
     def size_at(self, key: int) -> int | None:
-        """Return the body size of the message with this key, by bisection; None: not here."""
+        """Return the body size of the message with this key, by bisection, or None if it is absent."""
         for _, _, sizes in self.columns_between(key, key + 1):
             return sizes[0]
         return None
@@ -265,7 +265,7 @@ class Runs:
         return sum(len(chunk.keys) for chunk in self._chunks) - self._head
 
     def capture(self, capture: Capture) -> RunsPages:
-        """Include all runs and return what leads to their pages."""
+        """Include all runs and return their page references."""
         numbers = array(PAGE_NUMBERS, map(capture.include, self._chunks))
         return RunsPages(column_bytes(numbers), self._head, self._taken)
 

@@ -1,9 +1,9 @@
-"""The answers of consumers to leased messages: Settle, Return, Discard (N-1 to N-8, B-1 to B-4, L-6, G-4).
+"""Acks, nacks and rejects of leased messages (N-1 to N-8, B-1 to B-4, L-6, G-4).
 
-Each named message is judged first: leased by the caller, leased by it until the lease expired, settled by it before,
-leased to another session, or unknown. Whatever can be carried out is, and the reply names the rest (B-4). A dead letter
-that is parked counts as moved, so that the reply to a late ack does not depend on how full the dead-letter queue is
-(L-6, D-4).
+Each message is classified first: leased by the caller, leased by it until the lease expired, a duplicate of its earlier
+call, leased to another session, or unknown. Whatever can be applied is, and the reply names the rest (B-4). A parked
+dead letter counts as moved, so that the reply to a late ack does not depend on how full the dead-letter queue is (L-6,
+D-4).
 """
 
 from bisect import bisect_right
@@ -26,7 +26,7 @@ _Step: TypeAlias = Callable[[Piece], None]
 
 
 class _Judgement:
-    """Which of the named messages the consumer may settle."""
+    """Classifies the messages of a command by whether the consumer may ack, nack or reject them."""
 
     __slots__ = ("_consumer", "_failed", "_named", "_repeated", "_scope", "_state", "former", "leased", "queue")
 
@@ -38,11 +38,11 @@ class _Judgement:
         self.leased: list[Piece] = []  # leased by the consumer
         self.former: list[Piece] = []  # ready again since the consumer's lease expired (L-6)
         self._named: list[tuple[int, int]] = []  # positions and counts of both
-        self._repeated = 0  # messages that the consumer settled in the same way lately (G-4)
+        self._repeated = 0  # Duplicates of the consumer's recent calls (G-4).
         self._failed: list[SettleFailure] = []
 
     def add(self, key: int, position: int, messages: int) -> None:
-        """Judge messages with consecutive keys and positions."""
+        """Classify messages with consecutive keys and positions."""
         shift, end = position - key, key + messages
         while key < end:
             stop, piece = self.queue.leased.part(key, end)
@@ -74,7 +74,7 @@ class _Judgement:
                 self._failed.append(SettleFailure(part.position, part.messages, reason))
 
     def decision(self, *, leased: _Step, former: _Step) -> Decision:
-        """Return the reply; or the effect, which takes one of the steps with each piece that may be settled."""
+        """Return the reply, or an effect that applies `leased` or `former` to each accepted range."""
         reply = Settled(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
         if not self._named:
             return reply
@@ -110,7 +110,7 @@ def decide_settle(state: State, meta: Meta, command: Settle) -> Decision:
 
 
 def decide_return(state: State, meta: Meta, command: Return) -> Decision:
-    """Decide Nack and BatchNack, and the return of messages that never reached the consumer."""
+    """Decide Nack and BatchNack, and the requeuing of messages that never reached the consumer."""
     if command.undelivered:
         return _decide_undelivered(state, command)
     action = Action.BATCH_ACK if command.batch else Action.ACK
@@ -129,9 +129,9 @@ def decide_return(state: State, meta: Meta, command: Return) -> Decision:
         return command.delays_ms[bisect_right(command.ranges, position, key=_position) - 1]
 
     def withhold(piece: Piece) -> None:
-        """Keep the messages from the consumer that returned them for a while, if others poll the queue (N-6).
+        """Withhold the messages from the consumer that nacked them for a while, if others poll the queue (N-6).
 
-        A queue withholds a bounded number of messages, because each poll of that consumer passes over all of them.
+        The number of withheld messages is bounded, because each poll of that consumer skips all of them.
         """
         has_place = queue.returned.messages < limits.RETURNED_AVOIDING_MAX
         if command.others_polling and has_place and not delay_ms(piece):
@@ -144,7 +144,7 @@ def decide_return(state: State, meta: Meta, command: Return) -> Decision:
         dead_letters.fail(state, queue, piece, by_client=True, delay_ms=delay_ms(piece))
 
     def give_back(piece: Piece) -> None:
-        withhold(piece)  # the end of the lease was counted as a failed attempt already (L-6)
+        withhold(piece)  # The expired lease was already counted as a failed attempt (L-6).
         dead_letters.put_back(state, queue, piece, delay_ms(piece))
 
     return judged.decision(leased=fail, former=give_back)
@@ -168,7 +168,7 @@ def _decide_undelivered(state: State, command: Return) -> Decision:
 
 
 def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
-    """Decide Discard: the messages become dead letters at once, or are removed if there is no queue for these (N-8)."""
+    """Decide Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
     judged = _judge(state, command, Action.BATCH_ACK, Settlement.DISCARDED)
     if isinstance(judged, Refused):
         return judged

@@ -1,6 +1,6 @@
-"""Idempotency keys (P-8, D-7): a repeated publish stores nothing, and a repeated redrive moves no more messages.
+"""Idempotency keys (P-8, D-7): a retried publish stores nothing, and a retried redrive moves no extra messages.
 
-A key belongs to a user. The keys of a deleted user are forgotten, so a new user of that name has none.
+A key belongs to a user. The keys of a deleted user are dropped, so a new user of that name has none.
 """
 
 from typing import Final
@@ -21,7 +21,7 @@ class KeyRecord(Stored, frozen=True, gc=False):
     """A request that was carried out under a key."""
 
     digest: bytes  # of the request
-    answer: int  # of a publish: the log entry that stored it; of a redrive: how many messages it has moved
+    answer: int  # For a publish, the log index that stored it. For a redrive, the number of messages moved.
     expires_ms: int
 
 
@@ -46,7 +46,7 @@ class IdempotencyKeys(Memory[str, KeyRecord]):
         super().__init__(Table(_KEYS_PER_PAGE, _encode), _decoder.decode, _due_ms)
 
     def find(self, user: str, key: str, digest: bytes, now_ms: int) -> int | Refused | None:
-        """Return the answer to a request under a live key. None: the key is new; Refused: it cannot be used."""
+        """Return the stored result for a key, None if the key is new, or a rejection if it cannot be used."""
         record = self.rows.get(user + _SEPARATOR + key)
         if record is None or record.expires_ms <= now_ms:
             if len(self.rows) >= limits.IDEMPOTENCY_KEYS_MAX:
@@ -55,7 +55,7 @@ class IdempotencyKeys(Memory[str, KeyRecord]):
         return record.answer if record.digest == digest else Refused(Reason.IDEMPOTENCY_CONFLICT, key)
 
     def store(self, user: str, key: str, digest: bytes, answer: int, now_ms: int) -> None:
-        """Remember the answer to a request under a key. It replaces an earlier answer."""
+        """Store the result of a request under a key, replacing any earlier one."""
         name = user + _SEPARATOR + key
         if name in self.rows:
             self.rows.remove(name)

@@ -1,4 +1,4 @@
-"""The base of all memories of repeats: a table whose rows stand in the order in which they are forgotten."""
+"""The base of all deduplication tables, whose rows are kept in expiry order."""
 
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
@@ -10,30 +10,30 @@ V = TypeVar("V")
 
 
 class Memory(Generic[K, V]):
-    """Rows that are forgotten from the front when their time has come."""
+    """A table whose rows expire from the front."""
 
     __slots__ = ("_decode", "_due_ms", "rows")
 
     def __init__(
         self, rows: Table[K, V], decode: Callable[[bytes], Iterable[tuple[K, V]]], due_ms: Callable[[V], int]
     ) -> None:
-        """`decode` reads a page of the table. `due_ms` returns when a row is forgotten."""
+        """`decode` reads a page of the table. `due_ms` returns when a row expires."""
         self.rows = rows
         self._decode = decode
         self._due_ms = due_ms
 
     def forget(self, key: K) -> None:
-        """Forget a row before its time, if there is one."""
+        """Remove a row early, if it exists."""
         if key in self.rows:
             self.rows.remove(key)
 
     def next_due_ms(self) -> int | None:
-        """Return when the next row is forgotten; None: there is none."""
+        """Return when the next row expires, or None if the table is empty."""
         first = self.rows.first()
         return None if first is None else self._due_ms(first[1])
 
     def expire(self, now_ms: int, budget: int) -> int:
-        """Forget up to `budget` rows that are due; return how many."""
+        """Remove up to `budget` expired rows, and return how many."""
         used = 0
         while used < budget:
             first = self.rows.first()
@@ -53,5 +53,5 @@ class Memory(Generic[K, V]):
         return self.rows.capture(capture)
 
     def load(self, pages: bytes, reader: PageReader) -> None:
-        """Fill this empty memory from pages."""
+        """Fill this empty table from pages."""
         self.rows.load(pages, reader, self._decode)

@@ -1,7 +1,7 @@
-"""The latest changes of accounts by each session, so that a call whose answer was lost can be repeated safely (G-4).
+"""Records each session's recent account changes, so that a call whose response was lost is safe to retry (G-4).
 
-The newest RETRY_OPERATIONS_MAX operations of a session are remembered for RETRY_WINDOW_MS of log time. This module only
-knows that something was done. The decision about the command checks whether the result is still there.
+The newest RETRY_OPERATIONS_MAX operations of a session are kept for RETRY_WINDOW_MS of log time. This module only
+records that something was done; the decision checks whether the result still holds.
 """
 
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ def _due_ms(done: _Done) -> int:
 
 
 class Operations(Memory[bytes, _Done]):
-    """The operations of all sessions. The session that was idle for longest stands first."""
+    """The operations of all sessions, least recently used first."""
 
     __slots__ = ()
 
@@ -42,7 +42,7 @@ class Operations(Memory[bytes, _Done]):
         super().__init__(Table(_SESSIONS_PER_PAGE, _encode), _decode, _due_ms)
 
     def remember(self, consumer: bytes, operation: Operation, now_ms: int) -> None:
-        """Note that the session did this."""
+        """Record that the session did this."""
         if consumer in self.rows:
             self.rows.move_to_end(consumer)
         else:

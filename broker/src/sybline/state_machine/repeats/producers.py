@@ -1,8 +1,8 @@
-"""Which frames of publish streams were applied, so that a frame that is sent again is stored once (T-2).
+"""Deduplicates the frames of publish streams, so that a resent frame is stored once (T-2).
 
-A producer numbers its frames with rising sequences, and each frame names the one before it. So one number for each
-producer is enough, however many messages it sends. A frame whose predecessor is missing is refused, because it must not
-overtake the frame that its producer will send again.
+A producer gives its frames increasing sequence numbers, and each frame names its predecessor, so one number per
+producer is enough. A frame whose predecessor is missing is rejected, because it must not overtake the frame that will
+be resent.
 """
 
 from typing import Final
@@ -25,7 +25,7 @@ class ProducerRow(Stored, frozen=True):
 
     sequence: int  # of its newest frame
     last_ms: int
-    refused: list[tuple[int, AnyReply]]  # replies to the latest frames, by sequence, that were not stored whole
+    refused: list[tuple[int, AnyReply]]  # The replies to recent frames that were not stored whole, by sequence.
 
 
 _decoder = msgpack.Decoder(list[tuple[bytes, ProducerRow]])
@@ -40,7 +40,7 @@ def _due_ms(row: ProducerRow) -> int:
 
 
 class Producers(Memory[bytes, ProducerRow]):
-    """The producers of all users. The one that was silent for longest stands first."""
+    """The producers of all users, least recently used first."""
 
     __slots__ = ()
 
@@ -48,7 +48,7 @@ class Producers(Memory[bytes, ProducerRow]):
         super().__init__(Table(_PRODUCERS_PER_PAGE, _encode), _decoder.decode, _due_ms)
 
     def last_sequence(self, user: str, producer: bytes) -> int:
-        """Return the sequence of the newest frame; 0: the producer is not known."""
+        """Return the sequence number of the newest frame, or 0 for an unknown producer."""
         row = self.rows.get(_name(user, producer))
         return 0 if row is None else row.sequence
 
@@ -58,7 +58,7 @@ class Producers(Memory[bytes, ProducerRow]):
         return next((reply for refused, reply in row.refused if refused == sequence), Enqueued(0, duplicate=True))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
-        """Note a frame that is applied now."""
+        """Record a frame that is applied now."""
         name = _name(user, producer)
         refused: list[tuple[int, AnyReply]] = []
         if name in self.rows:

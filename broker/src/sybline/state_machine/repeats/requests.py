@@ -1,7 +1,8 @@
-"""The first replies to numbered commands, so that a command that is proposed again is applied once (P-9, ADR-0003).
+"""The reply cache, which ensures that a command that is proposed again is applied once (P-9, ADR-0003).
 
-For each proposing process (*origin*), the replies that it may still wait for. Bounds: REPLY_WEIGHT_MAX for a process,
-and REQUEST_ORIGINS_MAX processes. A process that was silent for REQUEST_ORIGIN_IDLE_MS of log time is forgotten.
+For each proposing process (*origin*), it holds the replies that the process may still wait for, up to REPLY_WEIGHT_MAX,
+and for up to REQUEST_ORIGINS_MAX processes. A process expires after REQUEST_ORIGIN_IDLE_MS of log time without a
+command.
 """
 
 from collections.abc import Iterator
@@ -101,7 +102,7 @@ def _due_ms(known: _ProcessReplies) -> int:
 
 
 class Requests(Memory[int, _ProcessReplies]):
-    """The replies to all processes. The process that was silent for longest stands first."""
+    """The cached replies of all processes, least recently used first."""
 
     __slots__ = ()
 
@@ -109,14 +110,14 @@ class Requests(Memory[int, _ProcessReplies]):
         super().__init__(Table(_PROCESSES_PER_PAGE, _encode), _decode, _due_ms)
 
     def reply_to(self, origin: int, sequence: int) -> AnyReply | None:
-        """Return the first reply to a command; None: it was not applied, or its reply is no longer kept."""
+        """Return the cached reply to a command, or None if it was not applied or the reply was evicted."""
         known = self.rows.get(origin)
         return None if known is None else known.replies.get(sequence)
 
     def repeated(self, meta: Meta) -> AnyReply | None:
-        """Return the reply to a command that must not be applied again; None: apply it.
+        """Return the reply to a duplicate command, or None if the command is new.
 
-        Below the floor the first reply is no longer kept, so the outcome is unknown here.
+        Below the floor the reply was evicted, so the outcome is unknown here.
         """
         known = self.rows.get(meta.origin)
         if known is None:
@@ -126,7 +127,7 @@ class Requests(Memory[int, _ProcessReplies]):
         return known.replies.get(meta.sequence)
 
     def remember(self, meta: Meta, reply: AnyReply, now_ms: int) -> None:
-        """Keep the first reply to a command."""
+        """Cache the reply to a command."""
         if meta.origin in self.rows:
             self.rows.move_to_end(meta.origin)
         else:

@@ -1,9 +1,10 @@
-"""The latest answers of each session to messages, so that a call whose answer was lost can be repeated safely (G-4).
+"""Records each session's recent acks, nacks and rejects, so that a call whose response was lost is safe to retry.
 
-Only the same settlement again is a repeat: an ack of a message that was returned has removed nothing, and is refused.
-Message ids are stored as ranges of marks: scope << 64 | position. A scope is a queue's incarnation and a settlement, so
-one table serves a session on all queues. The newest RETRY_IDS_MAX ids of a session are remembered for RETRY_WINDOW_MS
-of log time.
+Only the same outcome again is a duplicate (G-4): an ack of a nacked message removes nothing and is rejected.
+
+Message ids are stored as ranges of marks: scope << 64 | position. A scope combines a queue's incarnation and an
+outcome, so one table serves a session on all queues. The newest RETRY_IDS_MAX ids of a session are kept for
+RETRY_WINDOW_MS of log time.
 """
 
 from array import array
@@ -25,13 +26,13 @@ _SETTLEMENT_BITS: Final = 2
 _POSITION_BITS = 64
 _POSITION_MASK = (1 << _POSITION_BITS) - 1
 _SESSIONS_PER_PAGE: Final = 32
-_RANGES_PER_PAGE: Final = 256  # of one session; with more it has a page for itself
-_GRAIN_MS: Final = 10_000  # neighbouring ranges join if they are of the same 10 s; an outdated one may stay so long
-_SPARE_IDS_SHARE: Final = 8  # the oldest ids go when there are more than RETRY_IDS_MAX and an eighth
+_RANGES_PER_PAGE: Final = 256  # A session with more ranges gets its own page.
+_GRAIN_MS: Final = 10_000  # Adjacent ranges of the same 10 s are merged, and an expired one may stay that long.
+_SPARE_IDS_SHARE: Final = 8  # The oldest ids are evicted once RETRY_IDS_MAX is exceeded by an eighth.
 
 
 class Settlement(IntEnum):
-    """The ways to end the lease of a message. They are stored in checkpoints, so a value never changes its meaning."""
+    """The outcome of a lease: ack, nack or reject. The values are stored in checkpoints and never change meaning."""
 
     SETTLED = 0
     RETURNED = 1
@@ -39,7 +40,7 @@ class Settlement(IntEnum):
 
 
 class Remembered(NamedTuple):
-    """Part of a range of positions, and whether the session settled it in the same way lately."""
+    """Part of a range of positions, and whether the session recently gave it the same outcome."""
 
     position: int
     messages: int
@@ -129,7 +130,7 @@ class _Ranges:
 
 
 def scope_of(queue_number: int, settlement: Settlement) -> int:
-    """Return the number that separates this settlement in this queue from all others."""
+    """Return the scope of this outcome in this queue."""
     return queue_number << _SETTLEMENT_BITS | settlement
 
 
@@ -143,7 +144,7 @@ def _due_ms(ranges: _Ranges) -> int:
 
 
 class Retries(Memory[bytes, _Ranges]):
-    """The retry memory of all sessions, the least recently used session first."""
+    """The recent outcomes of all sessions, least recently used first."""
 
     __slots__ = ()
 
@@ -151,7 +152,7 @@ class Retries(Memory[bytes, _Ranges]):
         super().__init__(Table(_SESSIONS_PER_PAGE, _encode), _decode, _due_ms)
 
     def remember(self, consumer: bytes, scope: int, messages: Iterable[tuple[int, int]], now_ms: int) -> None:
-        """Note that the session settled messages: ranges of (first position, count)."""
+        """Record an outcome for ranges of (first position, count)."""
         if consumer not in self.rows:
             self.rows.put(consumer, _Ranges())
         ranges = self.rows.changes(consumer)
@@ -162,7 +163,7 @@ class Retries(Memory[bytes, _Ranges]):
         self.rows.move_to_end(consumer, alone=len(ranges.starts) > _RANGES_PER_PAGE)
 
     def cut(self, consumer: bytes, scope: int, position: int, count: int, now_ms: int) -> Iterator[Remembered]:
-        """Yield the range in parts: those that the session settled in this way lately, and the others."""
+        """Split a range into the parts that recently got this outcome from the session, and the others."""
         ranges = self.rows.get(consumer)
         at, end = position, position + count
         if ranges is not None:
