@@ -122,7 +122,7 @@ class Capture:
         return self._needed
 
     def end(self, *, saved: bool) -> None:
-        """Finish the capture. Unless `saved` confirms that the new pages are durable, their parts become dirty again."""
+        """Finish. Unless `saved` confirms that the new pages are durable, their parts become dirty again."""
         for part in self._numbered:
             if part.capture is self:
                 part.capture = None
