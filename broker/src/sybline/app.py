@@ -25,10 +25,10 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
 from sybline.config.common import SettingsInForce, tell_differences
-from sybline.config.live import LiveSettings
-from sybline.config.loading import Loaded
+from sybline.config.loader import Loaded
 from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks
 from sybline.config.problems import ConfigError
+from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
 from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
@@ -114,7 +114,7 @@ class MemberProcess:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.watch_settings(self._live)
         self._redis: FollowedStore | None = None
-        self._common = SettingsInForce(lambda: self._member.machine, lambda: self._live.in_force)
+        self._common = SettingsInForce(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
         self._rest_capacity = _fit_rest_connections(settings)
         self._api = self._build_api(polls)
@@ -130,7 +130,7 @@ class MemberProcess:
             answering=self._api.answer,
         )
         self._given_passwords = GivenPasswords(
-            definitions, leads=self._leads, machine=lambda: self._member.machine, hasher=self._hasher
+            definitions, leads=self._is_leader, machine=lambda: self._member.machine, hasher=self._hasher
         )
         self._is_started = False
         self._unreadiness = UnreadinessLog(self._clock)
@@ -177,7 +177,7 @@ class MemberProcess:
         if self._tls is not None:
             self._tls.start(end_process)
         # Recovery may change the member's data, so it runs before the listeners open.
-        await asyncio.to_thread(_carry_out_recovery_order, self._settings)
+        await asyncio.to_thread(_apply_recovery_order, self._settings)
         async with contextlib.AsyncExitStack() as undo:
             await self._http.start()
             # Otherwise, if the start fails during a probe, the last line of the log is about the probe.
@@ -213,17 +213,17 @@ class MemberProcess:
         losses = log_losses(lambda: self._member.machine.take_losses())
         self._logging_losses = supervise(losses, name="messages without an ack", die=end_process)
         self._tasks += [
-            supervise(self._tell_health(), name="health", die=end_process),
+            supervise(self._report_health(), name="health", die=end_process),
             supervise(self._takeover.follow(), name="configuration for the cluster", die=end_process),
             supervise(self._given_passwords.follow(), name="passwords of the definitions file", die=end_process),
-            supervise(tell_differences(self._list_outweighed), name="differences of settings", die=end_process),
+            supervise(tell_differences(self._list_overridden), name="differences of settings", die=end_process),
         ]
         log.info("member_ready", member=self._member.status().member)
         await self._administrator.compare()
 
-    async def _tell_health(self) -> None:
+    async def _report_health(self) -> None:
         """Report readiness to the gRPC health service, ignoring a leader change that calls can wait out (C-2)."""
-        now_s, told = self._clock.monotonic_s, False
+        now_s, reported = self._clock.monotonic_s, False
         ready_s = now_s()
         while True:
             reason = self.ready()
@@ -231,9 +231,9 @@ class MemberProcess:
             if not reason:
                 ready_s = now_s()
             serves = now_s() - ready_s < limits.LEADER_WAIT_S
-            if serves is not told:
+            if serves is not reported:
                 self._api.set_serving(serves)
-                told = serves
+                reported = serves
             await asyncio.sleep(HEALTH_POLL_S)
 
     def _check_pepper(self) -> None:
@@ -244,7 +244,7 @@ class MemberProcess:
             )
 
     # --- files ---
-    def read_again(self) -> None:
+    def reload(self) -> None:
         """Reload the settings and certificates now, ahead of the next regular check. Every change is logged."""
         log.info("reading_again", settings=self._live.has_file, certificates=self._tls is not None)
         self._live.check_now()
@@ -333,11 +333,11 @@ class MemberProcess:
             clock=self._clock,
             metrics=self._metrics,
             settings=self._common,
-            member_facts=self._facts,
+            member_facts=self._member_info,
             election_s=settings.raft.election_timeout_s,
             first_admin=self._administrator.read,
             earlier_admin_passwords=self._administrator.earlier_passwords,
-            has_shared_address=lambda: self._live.in_force.grpc.shared_address,
+            has_shared_address=lambda: self._live.effective.grpc.shared_address,
             stored_sessions=self._stored_sessions,
             body_bytes_max=settings.limits.body_bytes_max,
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
@@ -385,13 +385,13 @@ class MemberProcess:
         return HttpServer(app, host, port, purpose=purpose, capacity=self._rest_capacity, tls=tls)
 
     def _why_no_rest_on_http_port(self) -> str:
-        if self._live.in_force.rest.on_http_port:
+        if self._live.effective.rest.on_http_port:
             return ""
         port = self._settings.listen.rest_port
         advice = "set listen.rest_port to serve it on another one" if port is None else f"use port {port}"
         return f"REST is not served on this port (rest.on_http_port is false): {advice}"
 
-    def _facts(self) -> MemberFacts:
+    def _member_info(self) -> MemberFacts:
         return MemberFacts(
             version=version("sybline"),
             not_ready_because=self.ready(),
@@ -402,7 +402,7 @@ class MemberProcess:
             config_sha256=self._live.sha256,
             settings_pending=self._live.pending,
             settings_refused_because=self._live.refusal,
-            settings_outweighed=self._list_outweighed(),
+            settings_outweighed=self._list_overridden(),
             session_store_unreachable_because="" if self._redis is None else self._redis.store.trouble,
             certificates=tuple(
                 CertificateInUse(each.name, each.left_s, each.ends_soon)
@@ -410,13 +410,13 @@ class MemberProcess:
             ),
         )
 
-    def _list_outweighed(self) -> tuple[str, ...]:
+    def _list_overridden(self) -> tuple[str, ...]:
         """Return the differences between this member's configuration and the cluster, a sentence each."""
         problem = self._takeover.problem
         not_applied = (f"definitions_file is not applied: {problem}",) if problem else ()
-        return (*self._common.differences(leads=self._leads()), *not_applied, *self._given_passwords.differences)
+        return (*self._common.differences(leads=self._is_leader()), *not_applied, *self._given_passwords.differences)
 
-    def _leads(self) -> bool:
+    def _is_leader(self) -> bool:
         return self._member.status().role == "leader"
 
     def _settings_changed(self, settings: Settings) -> None:
@@ -437,7 +437,7 @@ async def run(loaded: Loaded) -> int:
     _allow_open_files()
     with _reported():
         member = MemberProcess(loaded)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.read_again)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
         await member.start()
     settle_memory()
     becoming_ready = asyncio.create_task(member.become_ready())
@@ -459,7 +459,7 @@ def _interrupt(stop: asyncio.Event) -> None:
     stop.set()
 
 
-def _carry_out_recovery_order(settings: Settings) -> None:
+def _apply_recovery_order(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
         carry_out_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))

@@ -10,8 +10,8 @@ from structlog.typing import EventDict
 
 from sybline import limits
 from sybline.config import ConfigError, load_settings
-from sybline.config.live import LiveSettings, split_change
-from sybline.config.loading import check_tree
+from sybline.config.loader import check_tree
+from sybline.config.reload import LiveSettings, split_change
 from sybline.config.settings import KEYS, Settings, with_values
 from tests.support.volumes import MountedVolume
 
@@ -24,8 +24,8 @@ class Running:
     def __init__(self, directory: Path, **environment: str) -> None:
         self._volume = MountedVolume(directory, {"sybline.yaml": yaml.safe_dump(START).encode()})
         loaded = load_settings(directory / "sybline.yaml", environment)
-        self.told: list[Settings] = []
-        self.live = LiveSettings(loaded, on_change=self.told.append)
+        self.reported: list[Settings] = []
+        self.live = LiveSettings(loaded, on_change=self.reported.append)
 
     async def write(self, content: dict[str, Any] | str) -> list[EventDict]:
         """Replace the file, look at it, and return what was logged."""
@@ -46,8 +46,8 @@ async def test_a_live_key_comes_into_force_while_the_member_runs(running: Runnin
     (line,) = await running.write({"queues": {"lease_s": 60}, "log": {"level": "debug"}})
     assert line["event"] == "settings_in_force"
     assert line["changes"] == ["queues.lease_s: 300 -> 60", "log.level: info -> debug"]
-    assert running.live.in_force.queues.lease_s == 60
-    assert running.told == [running.live.in_force]
+    assert running.live.effective.queues.lease_s == 60
+    assert running.reported == [running.live.effective]
     assert running.live.sha256 not in ("", before)
     assert (running.live.reloads, running.live.refusals) == (1, 0)
 
@@ -64,10 +64,10 @@ async def test_a_key_that_needs_a_restart_is_named_and_waits(running: Running) -
     assert taken["changes"] == ["queues.lease_s: 300 -> 60"]
     assert (waiting["event"], waiting["keys"]) == ("settings_need_restart", ["raft.heartbeat_s"])
     assert running.live.pending == ("raft.heartbeat_s",)
-    assert running.live.in_force.raft.heartbeat_s == 0.15
+    assert running.live.effective.raft.heartbeat_s == 0.15
     await running.write({})
     assert running.live.pending == ()
-    assert running.live.in_force.queues.lease_s == 300
+    assert running.live.effective.queues.lease_s == 300
 
 
 async def test_a_bad_file_is_refused_as_a_whole_and_said_once(running: Running) -> None:
@@ -75,9 +75,9 @@ async def test_a_bad_file_is_refused_as_a_whole_and_said_once(running: Running) 
     (line,) = await running.write({"queues": {"lease_s": 9_999}, "log": {"level": "debug"}})
     assert line["event"] == "settings_refused"
     assert "9999" in running.live.refusal
-    assert running.live.in_force.log.level == "info"
+    assert running.live.effective.log.level == "info"
     assert running.live.sha256 == before
-    assert running.told == []
+    assert running.reported == []
     with capture_logs() as lines:
         await running.live.check()
     assert lines == []
@@ -90,7 +90,7 @@ async def test_settings_come_into_force_once_the_secret_they_name_is_there(runni
     assert [line["event"] for line in await running.write(wanted)] == ["settings_refused"]
     pepper.write_text("hunter2")
     await running.live.check()
-    assert running.live.in_force.queues.lease_s == 60
+    assert running.live.effective.queues.lease_s == 60
     assert (running.live.refusal, running.live.refusals) == ("", 1)
 
 
@@ -112,7 +112,7 @@ async def test_what_a_start_refuses_a_running_member_refuses_too(running: Runnin
     assert line["event"] == "settings_refused"
     await running.write({"queues": {"lease_s": 5}})
     assert running.live.refusal == ""
-    assert running.live.in_force.queues.lease_s == 5
+    assert running.live.effective.queues.lease_s == 5
 
 
 async def test_a_file_that_is_gone_is_refused_and_the_old_settings_stay(tmp_path: Path) -> None:
@@ -124,14 +124,14 @@ async def test_a_file_that_is_gone_is_refused_and_the_old_settings_stay(tmp_path
         await live.check()
     assert "cannot be read" in live.refusal
     assert live.refusals == 1
-    assert live.in_force.queues.lease_s == 300
+    assert live.effective.queues.lease_s == 300
 
 
 async def test_the_environment_wins_over_the_file_as_at_the_start(tmp_path: Path) -> None:
     running = Running(tmp_path / "config", SYBLINE_QUEUES__LEASE_S="7")
     (line,) = await running.write({"queues": {"lease_s": 60}})
     assert line["changes"] == []
-    assert running.live.in_force.queues.lease_s == 7
+    assert running.live.effective.queues.lease_s == 7
 
 
 async def test_without_a_file_there_is_nothing_to_follow() -> None:

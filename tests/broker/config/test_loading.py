@@ -181,7 +181,7 @@ def test_all_problems_come_at_once_one_line_each_with_key_value_and_what_is_allo
         f"member.cluster_id ({path} line 5): 'a b' is not allowed; allowed: 1 to 128 letters, digits, '.', '_' and '-'",
         "SERVER_PORT: '70000' is not allowed; allowed: a port from 1 to 65535",
         "SYBLINE_RAFT__HEARTBEAT_S: 'soon' is not allowed; "
-        "allowed: seconds from 0.01, 3 of them at most one raft.election_timeout_s",
+        "allowed: seconds from 0.01, at most 1/3 of raft.election_timeout_s",
         "admin.password (SYBLINE_ADMIN_PASSWORD): missing; the first administrator needs a password: "
         "set it, or admin.password_file (SYBLINE_ADMIN_PASSWORD_FILE), or admin.generate_password",
     )
@@ -197,7 +197,7 @@ def test_a_first_member_needs_a_number_and_one_that_joins_does_not() -> None:
     settings = load(environment).settings
     assert (settings.member.bootstrap, settings.member.id) == (False, None)
     said = problems({**environment, "SYBLINE_MEMBER__BOOTSTRAP": "true"})
-    expected = "member.id (RAFT_NODE_ID): missing; with member.bootstrap each first member needs"
+    expected = "member.id (RAFT_NODE_ID): missing; with member.bootstrap each initial member needs"
     assert said[0].startswith(expected)
 
 
@@ -255,7 +255,7 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({**REDIS, "REDIS_IP": "redis://ann:hunter2@a"}, "REDIS_IP: (not shown) is not allowed; allowed: host[:port]"),
         ({**REDIS, "REDIS_MODE": "sentinel"}, "redis.master_name (SYBLINE_REDIS__MASTER_NAME): missing"),
         ({**REDIS, "REDIS_MODE": "cluster", "REDIS_DATABASE": "1"}, "REDIS_DATABASE: 1 is not allowed"),
-        ({**REDIS, "REDIS_MODE": "cluster", "REDIS_IP": "rediss://a,redis://b"}, "REDIS_IP: some ask for TLS"),
+        ({**REDIS, "REDIS_MODE": "cluster", "REDIS_IP": "rediss://a,redis://b"}, "REDIS_IP: some use TLS"),
         ({**REDIS, "SYBLINE_REDIS__CERT_FILE": "a"}, "redis.key_file (SYBLINE_REDIS__KEY_FILE): missing"),
         ({**REDIS, "SYBLINE_REDIS__CA_FILE": "a"}, "SYBLINE_REDIS__CA_FILE: has no use without TLS"),
     ],

@@ -7,7 +7,7 @@ import pytest
 
 from sybline.auth.session_store import StoreOptions
 from sybline.config import ConfigError, Loaded, load_settings
-from sybline.config.loading import PLAIN_TEXT_WARNING
+from sybline.config.loader import PLAIN_TEXT_WARNING
 from sybline.config.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
 from sybline.config.redis_options import store_options
 from sybline.config.settings import show_setting, value_of
@@ -100,7 +100,7 @@ def test_the_documented_times_and_distances_of_earlier_versions_are_taken() -> N
     raft = load({**ENOUGH, **documented}).settings.raft
     assert (raft.election_timeout_s, raft.heartbeat_s, raft.checkpoint_entries) == (2, 0.666, 100)
     assert warnings({**ENOUGH, **documented}) == [
-        "SNAPSHOT_THRESHOLD: 10 is less than the least distance; 100 is used",
+        "SNAPSHOT_THRESHOLD: 10 is below the minimum; 100 is used",
         "HEARTBEAT_TIMEOUT: 2 is more than 1/3 of ELECTION_TIMEOUT, 2; 0.666 is used",
     ]
     assert load({**ENOUGH, "HEARTBEAT_TIMEOUT": "2"}).settings.raft.heartbeat_s == 0.333

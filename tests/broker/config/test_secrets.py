@@ -110,7 +110,7 @@ def test_a_generated_password_needs_a_file_and_is_not_read_from_it(tmp_path: Pat
 
 
 def test_plain_text_outside_development_costs_a_warning() -> None:
-    assert load().warnings == ("TLS is off: clients and members talk in plain text",)
+    assert load().warnings == ("TLS is off: clients and members communicate in plaintext",)
     assert load({**ENOUGH, "TLS_ENABLED": "true"}).warnings == ()
 
 

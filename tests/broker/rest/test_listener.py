@@ -115,7 +115,7 @@ async def test_rest_has_a_port_of_its_own_and_can_leave_the_metrics_port_without
     async with running_member(tmp_path, http) as member:
         assert (await statuses(http), await statuses(rest)) == ([200, 200, 200], [200, 200, 404])
         optional.write_text(f"listen: {{rest_port: {rest}}}\nrest: {{on_http_port: false}}")
-        member.read_again()
+        member.reload()
         await wait_until(is_closed, what="REST has left the HTTP port")
         assert f"use port {rest}" in (await request(http, "POST", "/api/v1/login")).data["message"]
         assert await statuses(rest) == [200, 200, 404]

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.queues import moves, parking, pieces, runs
+from sybline.state_machine.queues import moves, parking, ranges, runs
 from tests.support.command_log import Log, build_log
 
 LENGTH = 160
@@ -18,7 +18,7 @@ LENGTH = 160
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let short logs fill many chunks."""
     monkeypatch.setattr(runs, "CHUNK_RUNS", 4)
-    monkeypatch.setattr(pieces, "CHUNK_PIECES", 4)
+    monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
     monkeypatch.setattr(parking, "_PARKED_PER_PAGE", 4)
 

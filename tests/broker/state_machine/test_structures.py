@@ -9,10 +9,10 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.pages import Capture, Paged, PageReader, Table
-from sybline.state_machine.queues import moves, pieces
+from sybline.state_machine.queues import moves, ranges
 from sybline.state_machine.queues.moves import Facts, MoveRecords, SortedPairs
-from sybline.state_machine.queues.pieces import Piece, Pieces
-from sybline.state_machine.repeats.retries import Retries
+from sybline.state_machine.queues.ranges import MessageRange, RangeSet
+from sybline.state_machine.repeats.retries import RecentOutcomes
 
 SEEDS = range(8)
 CONSUMER = b"c" * 16
@@ -21,7 +21,7 @@ CONSUMER = b"c" * 16
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let few elements fill many chunks."""
-    monkeypatch.setattr(pieces, "CHUNK_PIECES", 4)
+    monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
     monkeypatch.setattr(moves, "CHUNK_PAIRS", 4)
 
@@ -89,10 +89,10 @@ def test_a_table_is_an_ordered_dict_also_out_of_its_pages(seed: int) -> None:
 
 
 def test_a_piece_that_stays_does_not_keep_the_histories_of_those_that_left() -> None:
-    held = Pieces(Paged())
-    held.add(Piece(0, 1, 10, 0))
+    held = RangeSet(Paged())
+    held.add(MessageRange(0, 1, 10, 0))
     for deadline_ms in range(500):
-        leased = Piece(1, 1, 10, 0, deadline_ms=deadline_ms)
+        leased = MessageRange(1, 1, 10, 0, deadline_ms=deadline_ms)
         held.add(leased)
         held.remove(leased)
     assert len(held._chunks[0].histories) < 100
@@ -101,9 +101,9 @@ def test_a_piece_that_stays_does_not_keep_the_histories_of_those_that_left() -> 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pieces_are_a_sorted_list_also_out_of_their_pages(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
-    held, model = Pieces(Paged()), dict[int, Piece]()
+    held, model = RangeSet(Paged()), dict[int, MessageRange]()
 
-    def same(found: Pieces) -> None:
+    def same(found: RangeSet) -> None:
         assert [encoded(piece) for piece in found] == [encoded(model[key]) for key in sorted(model)]
         assert found.messages == sum(piece.count for piece in model.values())
         assert len(found) == len(model)
@@ -112,7 +112,7 @@ def test_pieces_are_a_sorted_list_also_out_of_their_pages(seed: int) -> None:
         taken = {key // 10 for key in model}
         free = [key for key in range(0, 400, 10) if key // 10 not in taken]
         if free and rng.random() < 0.5:
-            piece = Piece(rng.choice(free), 4, rng.randrange(5), 7, rng.randrange(3), 1, b"h" * 16)
+            piece = MessageRange(rng.choice(free), 4, rng.randrange(5), 7, rng.randrange(3), 1, b"h" * 16)
             piece.last_failed_ms = rng.randrange(1 << 50)
             held.add(piece)
             model[piece.key] = piece
@@ -131,13 +131,13 @@ def test_pieces_are_a_sorted_list_also_out_of_their_pages(seed: int) -> None:
         if step % 20 == 0:
             capture = pages.begin()
             root = held.capture(capture)
-            loaded = Pieces(Paged())
+            loaded = RangeSet(Paged())
             loaded.load_pages(root, pages.finish(capture))
             same(loaded)
             held = rng.choice([held, loaded])
 
 
-def change_piece(rng: random.Random, held: Pieces, model: dict[int, Piece], piece: Piece) -> None:
+def change_piece(rng: random.Random, held: RangeSet, model: dict[int, MessageRange], piece: MessageRange) -> None:
     if rng.random() < 0.3:
         piece.deadline_ms = rng.randrange(1 << 50)
         held.replace(piece)
@@ -151,13 +151,13 @@ def change_piece(rng: random.Random, held: Pieces, model: dict[int, Piece], piec
             model[left] = piece_of(piece, left, stop)
 
 
-def piece_of(whole: Piece, start: int, end: int) -> Piece:
+def piece_of(whole: MessageRange, start: int, end: int) -> MessageRange:
     part = copy(whole)
     part.key, part.count = start, end - start
     return part
 
 
-def check_parts(held: Pieces, model: dict[int, Piece], start: int, end: int) -> None:
+def check_parts(held: RangeSet, model: dict[int, MessageRange], start: int, end: int) -> None:
     """Require parts that follow each other from start to end, each with what covers it; a gap is one part."""
     covered = {key: piece for piece in model.values() for key in range(piece.key, piece.end)}
     was_gap = False
@@ -172,7 +172,7 @@ def check_parts(held: Pieces, model: dict[int, Piece], start: int, end: int) -> 
         was_gap, start = piece is None, stop
 
 
-def encoded(piece: Piece) -> bytes:
+def encoded(piece: MessageRange) -> bytes:
     return msgpack.encode(piece)
 
 
@@ -181,7 +181,7 @@ def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RETRY_IDS_MAX", 40)
-    rng, memory, answered = random.Random(seed), Retries(), list[int]()
+    rng, memory, answered = random.Random(seed), RecentOutcomes(), list[int]()
     starts = rng.sample(range(0, 9_000, 10), 900)
     for now_ms in range(0, 300_000, 1_000):
         ranges = [(starts.pop(), rng.randint(1, 10)) for _ in range(3)]
@@ -266,8 +266,8 @@ def test_a_slice_ends_after_so_many_bytes_or_small_pages() -> None:
 
 def test_pieces_that_come_with_falling_keys_fill_chunks_as_those_with_rising_ones() -> None:
     """As messages do that a client returns from the last to the first."""
-    held = Pieces(Paged())
+    held = RangeSet(Paged())
     for key in (*range(4), *reversed(range(4, 100))):
-        held.add(Piece(key * 10, 1, 1, 1))
+        held.add(MessageRange(key * 10, 1, 1, 1))
     assert [piece.key for piece in held] == [key * 10 for key in range(100)]
-    assert len(held._chunks) <= 2 * 100 / pieces.CHUNK_PIECES
+    assert len(held._chunks) <= 2 * 100 / ranges.CHUNK_RANGES

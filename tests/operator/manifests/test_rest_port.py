@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from sybline.config.loading import check_tree, optional_file
+from sybline.config.loader import check_tree, optional_file
 from sybline_operator.manifests import network, workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file

@@ -4,7 +4,7 @@
 combines them. `reload` applies changes while a member runs. `compat` supports the names and paths of earlier releases.
 """
 
-from sybline.config.loading import Loaded, check_tree, load_settings
+from sybline.config.loader import Loaded, check_tree, load_settings
 from sybline.config.problems import ConfigError
 from sybline.config.settings import KEYS, Settings
 from sybline.config.values import read_secret_text

@@ -54,7 +54,7 @@ REDIS_ALIASES: Final[tuple[tuple[str, str], ...]] = (
 _NO_REDIS: Final = "members replicate sessions themselves, Redis is not used; sessions.store: redis changes that"
 _NO_K8S: Final = "it has no effect unless K8S_AUTO is true"
 _OWN_BATCHES: Final = (
-    "the broker groups commands by itself; "
+    "the broker batches commands automatically; "
     f"at most {limits.APPEND_ENTRIES_MAX} entries and {limits.APPEND_BYTES_MAX} bytes a message"
 )
 WITHOUT_EFFECT: Final[Mapping[str, str]] = {
@@ -65,8 +65,8 @@ WITHOUT_EFFECT: Final[Mapping[str, str]] = {
     "STREAM_BUILD_ATTEMPTS": "members reconnect by themselves",
     "APPEND_TIMEOUT": "it follows from the heartbeat",
     "CACHE_LIMIT": "caches have fixed bounds",
-    "SNAPSHOT_RETENTION_COUNT": "one checkpoint is kept, and the log since then",
-    "LEADER_LEASE_TIMEOUT": "it follows from the election time-out",
+    "SNAPSHOT_RETENTION_COUNT": "one checkpoint and the log after it are kept",
+    "LEADER_LEASE_TIMEOUT": "it follows from the election timeout",
 }
 # These appear in earlier documentation. Other programs read some of them too, so they only cause a warning.
 NEVER_READ: Final[Mapping[str, str]] = {
@@ -107,8 +107,8 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     else:
         _read_peers(present, reading)
         reading.warnings += [f"{name}: {_NO_K8S}" for name in K8S_NAMES if name in present]
-    _read_refused(present, reading)
-    _raise_checkpoint_distance(reading)
+    _read_unsupported(present, reading)
+    _raise_checkpoint_interval(reading)
     without_effect = {**WITHOUT_EFFECT, **({} if with_redis else dict.fromkeys(dict(REDIS_ALIASES), _NO_REDIS))}
     unread = {**{name: why for name, why in without_effect.items() if name in present}, **_find_never_read(environment)}
     reading.warnings += [f"{name}: has no effect: {why}" for name, why in unread.items()]
@@ -124,11 +124,11 @@ def implied_by(original: Reading) -> Reading:
 def find_missing(given: Mapping[str, Given]) -> list[str]:
     """Report a member that has peers but no id, because it would wait forever."""
     peers = given.get("member.peers")
-    says_how_it_begins = "member.bootstrap" in given or "member.bootstrap_seed_file" in given
-    if peers is None or peers.name != _PEERS or says_how_it_begins:
+    has_bootstrap_setting = "member.bootstrap" in given or "member.bootstrap_seed_file" in given
+    if peers is None or peers.name != _PEERS or has_bootstrap_setting:
         return []
     return [
-        f"RAFT_NODE_ID: missing; with {' and '.join(PEER_NAMES)} each member needs its own number, "
+        f"RAFT_NODE_ID: missing; with {' and '.join(PEER_NAMES)} each member needs its own id, "
         "unless member.bootstrap says that it joins a cluster"
     ]
 
@@ -146,13 +146,13 @@ def _find_never_read(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: why for name, why in NEVER_READ.items() if trim(environment.get(name, ""))}
 
 
-def _raise_checkpoint_distance(reading: Reading) -> None:
+def _raise_checkpoint_interval(reading: Reading) -> None:
     """Raise the short checkpoint intervals of old manifests, which suited small checkpoints, to the minimum."""
     key, least = "raft.checkpoint_entries", limits.CHECKPOINT_ENTRIES_MIN
     given = reading.given.get(key)
     if given is not None and _SMALL_NUMBER.fullmatch(str(given.value)) and int(str(given.value)) < least:
         reading.given[key] = Given(given.name, str(least))
-        reading.warnings.append(f"{given.name}: {given.value} is less than the least distance; {least} is used")
+        reading.warnings.append(f"{given.name}: {given.value} is below the minimum; {least} is used")
 
 
 def _read_flag(present: Mapping[str, str], name: str, reading: Reading) -> bool:
@@ -165,7 +165,7 @@ def _read_flag(present: Mapping[str, str], name: str, reading: Reading) -> bool:
         return False
 
 
-def _read_refused(present: Mapping[str, str], reading: Reading) -> None:
+def _read_unsupported(present: Mapping[str, str], reading: Reading) -> None:
     if _read_flag(present, "TLS_VERIFY_SKIP", reading):
         reading.problems.append(
             "TLS_VERIFY_SKIP: true is not allowed: certificates are always verified; "

@@ -188,7 +188,7 @@ Peers: TypeAlias = Annotated[
     Field(max_length=limits.MEMBERS_MAX - 1),
     Allowed(
         f"up to {limits.MEMBERS_MAX - 1} other members, each an id (1 to {limits.MEMBER_ID_MAX}) and "
-        "host[:peer port]; as one text 2=host:1111,3=host:1111"
+        "host[:peer port]; as a string, 2=host:1111,3=host:1111"
     ),
 ]
 ClusterId: TypeAlias = Annotated[
@@ -217,7 +217,7 @@ Heartbeat: TypeAlias = Annotated[
     Field(ge=limits.HEARTBEAT_S_MIN, le=limits.ELECTION_TIMEOUT_S_MAX),
     Allowed(
         f"seconds from {limits.HEARTBEAT_S_MIN:g}, "
-        f"{limits.HEARTBEATS_PER_ELECTION_MIN} of them at most one raft.election_timeout_s"
+        f"at most 1/{limits.HEARTBEATS_PER_ELECTION_MIN} of raft.election_timeout_s"
     ),
 ]
 CheckpointEntries: TypeAlias = Annotated[

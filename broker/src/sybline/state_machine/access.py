@@ -46,7 +46,7 @@ def authorise(state: State, caller: Caller, action: Action, entities: Sequence[s
     refused = authenticate(state, caller)
     if refused is not None:
         return refused
-    grant = state.accounts.rights_of(caller.user).get(action)
+    grant = state.accounts.grants_of(caller.user).get(action)
     if grant is None:
         return forbidden(action, entities[0] if entities else "")
     if not grant.is_unlimited:
@@ -58,7 +58,7 @@ def authorise(state: State, caller: Caller, action: Action, entities: Sequence[s
 
 def permits(state: State, user: str, action: Action, entity: str) -> bool:
     """Return whether an existing user's roles allow the action on `entity`, or on any entity if that is ""."""
-    grant = state.accounts.rights_of(user).get(action)
+    grant = state.accounts.grants_of(user).get(action)
     if grant is None or grant.is_unlimited or not entity:
         return grant is not None
     return grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE)

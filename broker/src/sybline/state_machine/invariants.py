@@ -7,8 +7,8 @@ from itertools import pairwise
 
 from sybline import limits
 from sybline.state_machine.queues import dead_letters
-from sybline.state_machine.queues.pieces import Piece, Pieces
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 from sybline.state_machine.state import State
 
 
@@ -35,10 +35,10 @@ def check_invariants(state: State) -> None:
 def _check_lists(queue: Queue) -> None:
     """Each list is sorted, and no message is in two of them (L-3, P-6)."""
     ranges: list[tuple[int, int]] = []
-    for pieces in queue.with_history:
-        found = _ranges(pieces)
-        assert found == sorted(found), "pieces are sorted"
-        assert sum(stop - start for start, stop in found) == pieces.messages
+    for spans in queue.with_history:
+        found = _ranges(spans)
+        assert found == sorted(found), "ranges are sorted"
+        assert sum(stop - start for start, stop in found) == spans.messages
         ranges += found
     below = max((stop for _, stop in ranges), default=0)
     fresh = [(run.key, run.key + run.messages) for run in queue.fresh.iterate()]
@@ -49,24 +49,24 @@ def _check_lists(queue: Queue) -> None:
     for (_, stop), (start, _) in pairwise(ranges):
         assert stop <= start, "no message is in two places"
     assert not ranges or ranges[-1][1] - 1 <= queue.last_key
-    assert sorted(map(_key, queue.parked.pieces)) == sorted(parked.piece.key for parked in queue.parked)
+    assert sorted(map(_key, queue.parked.spans)) == sorted(parked.span.key for parked in queue.parked)
 
 
-def _ranges(pieces: Pieces) -> list[tuple[int, int]]:
-    found = [(piece.key, piece.end) for piece in pieces]
-    assert all(start < stop for start, stop in found), "no piece is empty"
+def _ranges(spans: RangeSet) -> list[tuple[int, int]]:
+    found = [(span.key, span.end) for span in spans]
+    assert all(start < stop for start, stop in found), "no range is empty"
     return found
 
 
-def _key(piece: Piece) -> int:
-    return piece.key
+def _key(span: MessageRange) -> int:
+    return span.key
 
 
 def _check_sums(queue: Queue) -> None:
     """Counters and bytes equal what they count (B-3)."""
     body_bytes = sum(queue.body_bytes(run.key, run.messages, run.size_bytes) for run in queue.fresh.iterate())
-    for pieces in queue.with_history:
-        body_bytes += sum(queue.body_bytes(piece.key, piece.count, piece.size_bytes) for piece in pieces)
+    for spans in queue.with_history:
+        body_bytes += sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in spans)
     assert body_bytes == queue.bytes, "bytes are exact"
     assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(messages for _, messages in queue.with_own_sizes())
     counters = queue.counted
@@ -82,12 +82,12 @@ def _check_leases(state: State, queue: Queue) -> None:
         messages = 0
         assert holding.messages <= limits.LEASED_PER_CONSUMER_MAX
         for key, deadline_ms in holding.deadlines.items():
-            piece = queue.leased.at(key)
-            assert piece is not None
-            assert (piece.key, piece.holder) == (key, consumer)
-            assert holding.due_ms <= piece.deadline_ms == deadline_ms
-            assert piece.acquired_count > 0
-            messages += piece.count
+            span = queue.leased.at(key)
+            assert span is not None
+            assert (span.key, span.holder) == (key, consumer)
+            assert holding.due_ms <= span.deadline_ms == deadline_ms
+            assert span.acquired_count > 0
+            messages += span.count
         assert holding.messages == messages
         leased += holding.messages
         assert state.holders[consumer][queue.number] is queue

@@ -7,14 +7,14 @@ state; an exception there stops the member. A duplicate of a numbered command ge
 from collections.abc import Callable
 from typing import Any
 
-from sybline.state_machine import checkpoint, commands, configuring, expiry, raising
+from sybline.state_machine import checkpoint, cluster, commands, expiry
 from sybline.state_machine.accounts import administering as accounts
 from sybline.state_machine.accounts import login
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
+from sybline.state_machine.queues import acks, dead_letters, publishing
 from sybline.state_machine.queues import administering as queues
-from sybline.state_machine.queues import dead_letters, publishing, settling
 from sybline.state_machine.read import StateReads
 from sybline.state_machine.replies import AnyReply, Reason, Refused, Reply
 from sybline.state_machine.state import Loss, State
@@ -26,9 +26,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
     commands.Checkout: login.decide_checkout,
     commands.Renew: login.decide_renew,
-    commands.Settle: settling.decide_settle,
-    commands.Return: settling.decide_return,
-    commands.Discard: settling.decide_discard,
+    commands.Settle: acks.decide_ack,
+    commands.Return: acks.decide_nack,
+    commands.Discard: acks.decide_discard,
     commands.Tick: expiry.decide_tick,
     commands.DeclareQueue: queues.decide_declare_queue,
     commands.DeleteQueue: queues.decide_delete_queue,
@@ -53,9 +53,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.CloseSession: login.decide_close_session,
     commands.EndSessions: login.decide_end_sessions,
     commands.RenewSession: login.decide_renew_session,
-    commands.RaiseVersion: raising.decide_raise_version,
-    commands.AdoptSettings: configuring.decide_adopt_settings,
-    commands.ChooseSettings: configuring.decide_choose_settings,
+    commands.RaiseVersion: cluster.decide_raise_version,
+    commands.AdoptSettings: cluster.decide_adopt_settings,
+    commands.ChooseSettings: cluster.decide_choose_settings,
 }
 
 
@@ -84,7 +84,7 @@ class StateMachine(StateReads):
         reply = decided if isinstance(decided, Reply) else decided()
         caller: commands.Caller | None = getattr(command, "caller", None)
         if caller is not None and state.version >= 2:
-            login.note_use(state, caller)
+            login.record_use(state, caller)
         if is_numbered:
             state.requests.remember(meta, reply, state.now_ms)
         return reply

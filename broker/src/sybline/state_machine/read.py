@@ -128,7 +128,7 @@ class StateReads:
             return True
         if now_ms is None:
             return found.returned.messages > 0
-        return not all(piece.is_withheld_from(consumer, now_ms) for piece in found.returned)
+        return not all(span.is_withheld_from(consumer, now_ms) for span in found.returned)
 
     def ready_messages(self, queue: str) -> int | None:
         """Return how many messages could be leased now, or None if the queue is unknown."""
@@ -229,8 +229,8 @@ class StateReads:
         if found is None:
             return
         since_ms: dict[bytes, int] = {}
-        for piece in found.leased:
-            since_ms[piece.holder] = min(piece.since_ms, since_ms.get(piece.holder, piece.since_ms))
+        for span in found.leased:
+            since_ms[span.holder] = min(span.since_ms, since_ms.get(span.holder, span.since_ms))
         for consumer, earliest_ms in since_ms.items():
             session = self._state.sessions.get(consumer)
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
@@ -358,7 +358,7 @@ def _stats(queue: Queue) -> QueueStats:
 
 
 def _oldest_ms(queue: Queue) -> int | None:
-    firsts = (queue.fresh.first(), *(pieces.first() for pieces in queue.with_history))
+    firsts = (queue.fresh.first(), *(spans.first() for spans in queue.with_history))
     return min((first.entered_s * 1000 for first in firsts if first is not None), default=None)
 
 

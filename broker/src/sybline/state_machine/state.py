@@ -9,16 +9,16 @@ from typing import Final, NamedTuple
 
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
-from sybline.state_machine.accounts.outside import OutsideSessions
+from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.queues.delays import Delays
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
-from sybline.state_machine.repeats.dedup import IdempotencyKeys
+from sybline.state_machine.repeats.idempotency import IdempotencyKeys
 from sybline.state_machine.repeats.producers import Producers
-from sybline.state_machine.repeats.requests import Requests
-from sybline.state_machine.repeats.retries import Retries
+from sybline.state_machine.repeats.requests import ReplyCache
+from sybline.state_machine.repeats.retries import RecentOutcomes
 
 _STALE_DUES: Final = 1024
 _LOSSES_MAX: Final = 1_000  # The most distinct losses between two log lines.
@@ -132,14 +132,14 @@ class State:
         self.settings = CommonSettings()
         self.accounts = Accounts()
         self.sessions = Sessions()
-        self.outside = OutsideSessions()
+        self.outside = Revocations()
         self.queues: dict[str, Queue] = {}
         self.next_number = 1  # of the next queue
         self.routing = Routing()
         self.idempotency = IdempotencyKeys()
         self.producers = Producers()
-        self.retries = Retries()
-        self.requests = Requests()
+        self.retries = RecentOutcomes()
+        self.requests = ReplyCache()
         self.deleted_messages = 0  # messages that were deleted together with their queues
         self.internal_errors = 0  # commands that failed while deciding (C-9)
         self.losses = Losses()

@@ -27,7 +27,7 @@ from sybline.tls.certificates import (
 )
 from sybline.tls.files import BadMaterial, Pem, Refusals, TlsFiles
 
-REHEARSAL_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
+HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,7 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     except (ssl.SSLError, OSError) as error:
         raise BadMaterial(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
     try:
-        _rehearse(parsed, own, usage)
+        _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
         raise BadMaterial(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
     return Material(parsed, listening, dialling, facts, tuple(describe(each, files.trusted) for each in trusted))
@@ -154,7 +154,7 @@ def _as_file(content: bytes) -> Iterator[str]:
 
 
 # --- test handshake ---
-def _rehearse(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
+def _test_handshake(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
     """Run a handshake of the material with itself, in the roles that it will have.
 
     Raises:
@@ -164,16 +164,16 @@ def _rehearse(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> None:
     strict = replace(usage, verify=ssl.CERT_REQUIRED if is_mutual else ssl.CERT_NONE)
     dialling = _dial(pem, own, usage)
     dialling.check_hostname = False  # each client checks the name that it dialled
-    _shake_hands(_listen(pem, own, strict), dialling)
+    _run_handshake(_listen(pem, own, strict), dialling)
 
 
-def _shake_hands(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
+def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     waiting = [
         dialling.wrap_bio(to_client, to_server, server_side=False),
         listening.wrap_bio(to_server, to_client, server_side=True),
     ]
-    for _ in range(REHEARSAL_ROUNDS_MAX):
+    for _ in range(HANDSHAKE_ROUNDS_MAX):
         waiting = [side for side in waiting if not _advance(side)]
         if not waiting:
             return

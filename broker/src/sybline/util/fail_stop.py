@@ -29,10 +29,10 @@ _NOT_OURS = (KeyboardInterrupt, SystemExit, asyncio.CancelledError)
 def end_process(reason: str) -> None:
     """Log the reason in one line and end the process. No handler runs, and nothing more is written."""
     # Log in a thread, because a write to a console without a reader may block forever.
-    words = threading.Thread(target=log.critical, args=("member_stops",), kwargs={"reason": reason}, daemon=True)
+    logger = threading.Thread(target=log.critical, args=("member_stops",), kwargs={"reason": reason}, daemon=True)
     try:
-        words.start()
-        words.join(LAST_WORDS_S)
+        logger.start()
+        logger.join(LAST_WORDS_S)
     finally:
         os._exit(EXIT_CODE)
 

@@ -1,4 +1,4 @@
-"""Watches files that may be replaced while a member runs. The last valid content stays in use until there is new one.
+"""Watches files that may be replaced while a member runs. The last valid content stays in use while they are invalid.
 
 Contents are compared, not timestamps, which also detects the symlink swap that Kubernetes uses for a ConfigMap or a
 Secret. `check` runs in a thread, one call at a time. `made` may be read from any thread. Nothing is logged here.

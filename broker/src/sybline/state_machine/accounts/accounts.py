@@ -10,7 +10,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.accounts import roles
-from sybline.state_machine.accounts.roles import Rights, Role
+from sybline.state_machine.accounts.roles import Grants, Role
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PasswordHash, Permission
 from sybline.state_machine.pages import Capture, PageReader, Table
@@ -50,7 +50,7 @@ class AccountsPages(Stored, frozen=True):
 class User:
     """One user, which can log in."""
 
-    __slots__ = ("epoch", "name", "password", "rights", "roles")
+    __slots__ = ("epoch", "grants", "name", "password", "roles")
 
     def __init__(self, name: str, password: PasswordHash, epoch: int) -> None:
         self.name = name
@@ -58,7 +58,7 @@ class User:
         # The log index that set the password. It differs for any two passwords of one user name.
         self.epoch = epoch
         self.roles: dict[str, Role] = {}
-        self.rights: Rights | None = None  # Computed lazily from the roles.
+        self.grants: Grants | None = None  # Computed lazily from the roles.
 
 
 _user_decoder = msgpack.Decoder(list[UserRow])
@@ -132,18 +132,18 @@ class Accounts:
         return not any(self._is_able_root(other) for other in self if other is not user)
 
     def _is_able_root(self, user: User) -> bool:
-        return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.rights_of(user.name)
+        return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.grants_of(user.name)
 
     def would_lock_out(self, role: Role) -> bool:
         """Return whether this new role document, which denies UnassignRole, would deny it to every ROOT user (U-2)."""
         return not any(self._is_able_root(user) for user in self if role.name not in user.roles)
 
-    def rights_of(self, user: str) -> Rights:
+    def grants_of(self, user: str) -> Grants:
         """Return the effective permissions of an existing user. They are cached until the user's roles change."""
         found = self._users[user]
-        if found.rights is None:
-            found.rights = roles.rights_of(found.roles.values())
-        return found.rights
+        if found.grants is None:
+            found.grants = roles.grants_of(found.roles.values())
+        return found.grants
 
     # --- mutations ---
     def add_user(self, name: str, password: PasswordHash, epoch: int) -> User:
@@ -182,7 +182,7 @@ class Accounts:
         for user in self:
             if role.name in user.roles:
                 user.roles[role.name] = role
-                user.rights = None
+                user.grants = None
 
     def remove_role(self, role: Role) -> None:
         """Remove a role that no user has."""
@@ -194,14 +194,14 @@ class Accounts:
         self._users.changes(user.name)
         user.roles[role.name] = role
         role.user_count += 1
-        user.rights = None
+        user.grants = None
 
     def unassign(self, user: User, role: Role) -> None:
         """Take away a role that the user has."""
         self._users.changes(user.name)
         del user.roles[role.name]
         role.user_count -= 1
-        user.rights = None
+        user.grants = None
 
     # --- checkpoints ---
     def dump(self) -> tuple[bool, bytes, bytes, bytes]:

@@ -59,7 +59,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
     existing = state.accounts.user(command.username)
     if existing is not None:
         is_same = command.same_as_epoch == existing.epoch
-        if is_same and _did(state, command.caller, operation):
+        if is_same and _is_duplicate(state, command.caller, operation):
             return _ALREADY
         return Refused(Reason.USER_EXISTS, command.username)
     if len(state.accounts) >= limits.USERS_MAX:
@@ -83,7 +83,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
     operation = (Action.DELETE_USER.value, command.username)
     user = state.accounts.user(command.username)
     if user is None:
-        if _did(state, command.caller, operation):
+        if _is_duplicate(state, command.caller, operation):
             return _ALREADY
         return Refused(Reason.USER_NOT_FOUND, command.username)
     if roles.ROOT in user.roles and not _is_root(state, command.caller):
@@ -121,7 +121,7 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
     if user is None or user.epoch != command.checked_epoch:
         return Refused(Reason.INVALID_LOGIN)
     if command.already_current:
-        return _ALREADY if _did(state, caller, operation) else Refused(Reason.INVALID_LOGIN)
+        return _ALREADY if _is_duplicate(state, caller, operation) else Refused(Reason.INVALID_LOGIN)
 
     def change() -> AnyReply:
         state.accounts.set_password(user, command.password, meta.index)
@@ -229,7 +229,7 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
     operation = (Action.DELETE_ROLE.value, command.name)
     role = state.accounts.role(command.name)
     if role is None:
-        if _did(state, command.caller, operation):
+        if _is_duplicate(state, command.caller, operation):
             return _ALREADY
         return Refused(Reason.ROLE_NOT_FOUND, command.name)
     if role.is_built_in:
@@ -248,7 +248,7 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
 
 def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decision:
     """Decide AssignRole. Only ROOT assigns ROOT, and one ROOT user must remain able to unassign roles (U-2)."""
-    refused = _refuse_assignment(state, command, Action.ASSIGN_ROLE)
+    refused = _authorise_assignment(state, command, Action.ASSIGN_ROLE)
     if refused is not None:
         return refused
     accounts = state.accounts
@@ -274,14 +274,14 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
 
 def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Decision:
     """Decide UnassignRole. Only ROOT unassigns ROOT, and the last ROOT user keeps it (U-2)."""
-    refused = _refuse_assignment(state, command, Action.UNASSIGN_ROLE)
+    refused = _authorise_assignment(state, command, Action.UNASSIGN_ROLE)
     if refused is not None:
         return refused
     accounts = state.accounts
     operation = (Action.UNASSIGN_ROLE.value, command.username, command.role)
     user, role = accounts.user(command.username), accounts.role(command.role)
     is_assigned = accounts.has_role(command.username, command.role)
-    if not is_assigned and _did(state, command.caller, operation):
+    if not is_assigned and _is_duplicate(state, command.caller, operation):
         return _ALREADY
     if user is None:
         return Refused(Reason.USER_NOT_FOUND, command.username)
@@ -300,7 +300,7 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
     return change
 
 
-def _refuse_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Refused | None:
+def _authorise_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Refused | None:
     refused = authorise(state, command.caller, action, ())
     if refused is not None:
         return refused
@@ -314,7 +314,7 @@ def _is_root(state: State, caller: Caller) -> bool:
 
 
 # --- deduplication (G-4) ---
-def _did(state: State, caller: Caller, operation: Operation) -> bool:
+def _is_duplicate(state: State, caller: Caller, operation: Operation) -> bool:
     return state.accounts.operations.did(caller.consumer, operation, state.now_ms)
 
 

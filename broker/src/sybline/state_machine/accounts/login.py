@@ -34,9 +34,9 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     _check_fresh(state, command)
     resumed = _resumable(state, command)
     idle: Session | None = None
-    refused = _refuse_another(state.sessions, command.username) if resumed is None else None
+    refused = _check_session_limits(state.sessions, command.username) if resumed is None else None
     if refused is not None:
-        idle = _oldest_idle(state, command.username) if state.version >= 2 else None
+        idle = _find_evictable(state, command.username) if state.version >= 2 else None
         if idle is None:
             return refused
 
@@ -50,7 +50,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         else:
             session = resumed
             grace_ms = now_ms + limits.OLD_TOKEN_GRACE_MS
-            sessions.prolong(session, command.resume_token_hash, grace_ms)
+            sessions.extend(session, command.resume_token_hash, grace_ms)
         sessions.accept(session, command.token_hash, expires_ms, now_ms)
         if state.version >= 2:
             sessions.use(session, now_ms)
@@ -61,20 +61,20 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
 def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
     """Decide GetMessages. The first lease of an external session creates its row in the session table."""
-    return _with_place(state, command, leasing.decide_checkout(state, meta, command))
+    return _with_session_row(state, command, leasing.decide_checkout(state, meta, command))
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
     """Decide a lease renewal, which also extends the row of an external session."""
-    return _with_place(state, command, leasing.decide_renew(state, meta, command))
+    return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
 
 
-def _with_place(state: State, command: Checkout | Renew, decided: Decision) -> Decision:
+def _with_session_row(state: State, command: Checkout | Renew, decided: Decision) -> Decision:
     caller, sessions = command.caller, state.sessions
     if isinstance(decided, Reply) or not is_outside(caller.consumer):
         return decided
     session = sessions.get(caller.consumer)
-    refused = _refuse_another(sessions, caller.user) if session is None else None
+    refused = _check_session_limits(sessions, caller.user) if session is None else None
     if refused is not None:
         return refused
 
@@ -83,7 +83,7 @@ def _with_place(state: State, command: Checkout | Renew, decided: Decision) -> D
         until_ms = state.now_ms + command.lease_ms
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
         if caller.consumer in place.tokens:
-            sessions.prolong(place, caller.consumer, until_ms)
+            sessions.extend(place, caller.consumer, until_ms)
         else:
             sessions.accept(place, caller.consumer, until_ms, state.now_ms)
         return decided()
@@ -91,7 +91,7 @@ def _with_place(state: State, command: Checkout | Renew, decided: Decision) -> D
     return change
 
 
-def note_use(state: State, caller: Caller) -> None:
+def record_use(state: State, caller: Caller) -> None:
     """Record that the caller's session is not idle (S-8)."""
     session = state.sessions.get(caller.consumer)
     if session is not None:
@@ -113,7 +113,7 @@ def _resumable(state: State, command: OpenSession) -> Session | None:
     return session
 
 
-def _refuse_another(sessions: Sessions, user: str) -> Refused | None:
+def _check_session_limits(sessions: Sessions, user: str) -> Refused | None:
     if len(sessions) >= limits.SESSIONS_MAX:
         return Refused(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
     if sessions.count_of(user) >= limits.SESSIONS_PER_USER_MAX:
@@ -121,7 +121,7 @@ def _refuse_another(sessions: Sessions, user: str) -> Refused | None:
     return None
 
 
-def _oldest_idle(state: State, user: str) -> Session | None:
+def _find_evictable(state: State, user: str) -> Session | None:
     """Return the session to evict: the least recently used one without leases.
 
     Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
@@ -205,7 +205,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 
     def change() -> AnyReply:
         until_ms = state.now_ms + command.token_ms
-        state.sessions.prolong(session, command.token_hash, until_ms)
+        state.sessions.extend(session, command.token_hash, until_ms)
         return SessionOpened(session.consumer, session.tokens[command.token_hash], resumed=True)
 
     return change
@@ -241,7 +241,7 @@ def expire(state: State, now_ms: int, budget: int) -> int:
         if session.ends_ms <= now_ms:
             used += _end(state, session, budget - used, counted=bool(session.tokens))
         else:
-            sessions.look_at(session, session.next_end_ms(now_ms))
+            sessions.schedule(session, session.next_end_ms(now_ms))
     sessions.compact_dues()
     return used
 

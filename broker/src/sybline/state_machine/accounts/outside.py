@@ -50,7 +50,7 @@ def _encode_ended(rows: dict[bytes, int]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
-class OutsideSessions:
+class Revocations:
     """The revocations of external sessions."""
 
     __slots__ = ("_cuts", "_dues", "_ended", "_newest_cut_ms")

@@ -78,10 +78,10 @@ class Grant:
         return with_patterns and any(each.match(entity) for each in self._allowed_patterns)
 
 
-Rights: TypeAlias = dict[str, Grant]  # Keyed by action. A missing action is denied on every entity.
+Grants: TypeAlias = dict[str, Grant]  # Keyed by action. A missing action is denied on every entity.
 
 
-def rights_of(roles: Iterable[Role]) -> Rights:
+def grants_of(roles: Iterable[Role]) -> Grants:
     """Return the effective permissions of the roles. Their sets are shared, to save memory with many large roles."""
     allows: dict[str, list[Entities]] = {}
     denies: dict[str, list[Entities]] = {}

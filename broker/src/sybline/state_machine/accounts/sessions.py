@@ -116,7 +116,7 @@ class Sessions:
         session.live_until_ms = max(session.tokens.values())
         next_end_ms = session.next_end_ms(now_ms)
         if not session.due_ms or next_end_ms < session.due_ms:
-            self.look_at(session, next_end_ms)
+            self.schedule(session, next_end_ms)
 
     def use(self, session: Session, now_ms: int) -> None:
         """Record that the session is in use."""
@@ -124,7 +124,7 @@ class Sessions:
             self._by_consumer.changes(session.consumer)
             session.used_ms = now_ms
 
-    def prolong(self, session: Session, token_hash: bytes, until_ms: int) -> None:
+    def extend(self, session: Session, token_hash: bytes, until_ms: int) -> None:
         """Keep a token valid until at least `until_ms`, and make it the newest (S-7)."""
         self._by_consumer.changes(session.consumer)
         session.tokens[token_hash] = max(session.tokens.pop(token_hash), until_ms)
@@ -132,7 +132,7 @@ class Sessions:
 
     def revoke(self, session: Session) -> None:
         """Remove all tokens of a session: no call can use or resume it, and the next tick ends it."""
-        self.look_at(session, 0)
+        self.schedule(session, 0)
         self._forget_tokens(session)
         session.live_until_ms = 0
 
@@ -156,7 +156,7 @@ class Sessions:
         session = self.first_due()
         return None if session is None else session.due_ms
 
-    def look_at(self, session: Session, due_ms: int) -> None:
+    def schedule(self, session: Session, due_ms: int) -> None:
         """Schedule the session's next expiry check."""
         self._by_consumer.changes(session.consumer)
         session.due_ms = due_ms

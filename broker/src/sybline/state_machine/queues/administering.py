@@ -19,7 +19,7 @@ from sybline.state_machine.commands import (
     Unbind,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters, leasing, picking
+from sybline.state_machine.queues import dead_letters, leasing, peeking
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Refused
 from sybline.state_machine.state import State
@@ -174,8 +174,8 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
 
 def _purge_some(state: State, queue: Queue, positions: Iterable[PositionRange]) -> AnyReply:
     removed = 0
-    for piece in picking.ready_at(queue, positions):
-        picking.take(queue, piece)
+    for piece in peeking.ready_at(queue, positions):
+        peeking.take(queue, piece)
         dead_letters.remove(state, queue, piece, dead_letters.PURGED)
         removed += 1
     dead_letters.room_made(state, queue)

@@ -14,11 +14,11 @@ from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Redrive
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import picking
+from sybline.state_machine.queues import peeking
 from sybline.state_machine.queues.moves import Facts
 from sybline.state_machine.queues.parking import Parked
-from sybline.state_machine.queues.pieces import ATTEMPTS_MAX, Piece
 from sybline.state_machine.queues.queue import Queue, count
+from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Refused
 from sybline.state_machine.state import Loss, State
 
@@ -41,7 +41,7 @@ def delivery_limit(state: State, queue: Queue) -> int | None:
 
 
 def fail(
-    state: State, queue: Queue, piece: Piece, *, by_client: bool, together_max: int = 0, delay_ms: int = 0
+    state: State, queue: Queue, span: MessageRange, *, by_client: bool, batch_max: int = 0, delay_ms: int = 0
 ) -> None:
     """Count a failed attempt for messages whose lease ended, and requeue, dead-letter or drop them (N-3).
 
@@ -50,41 +50,41 @@ def fail(
     Args:
         state: The replicated state.
         queue: The queue of the messages.
-        piece: The messages.
+        span: The messages.
         by_client: The client sent a nack. Without a dead-letter queue, only a nack drops messages at the limit; an
             expired lease or a lost consumer requeues them.
-        together_max: The largest batch in which they are redelivered, or 0 for any.
+        batch_max: The largest batch in which they are redelivered, or 0 for any.
         delay_ms: The delay before requeued messages are ready.
     """
-    queue.counters.returned += piece.count
-    piece.deadline_ms, piece.since_ms = 0, together_max
-    piece.delivery_count = min(piece.delivery_count + 1, ATTEMPTS_MAX)
-    piece.last_failed_ms = state.now_ms
-    piece.first_failed_ms = piece.first_failed_ms or state.now_ms
+    queue.counters.returned += span.count
+    span.deadline_ms, span.since_ms = 0, batch_max
+    span.delivery_count = min(span.delivery_count + 1, ATTEMPTS_MAX)
+    span.last_failed_ms = state.now_ms
+    span.first_failed_ms = span.first_failed_ms or state.now_ms
     limit = delivery_limit(state, queue)
-    if limit is None or piece.delivery_count < limit:
-        put_back(state, queue, piece, delay_ms)
+    if limit is None or span.delivery_count < limit:
+        requeue_after(state, queue, span, delay_ms)
     elif queue.dead_letters is not None:
-        dead_letter(state, queue, piece, DELIVERY_LIMIT)
+        dead_letter(state, queue, span, DELIVERY_LIMIT)
     elif by_client:
-        remove(state, queue, piece, DELIVERY_LIMIT)
+        remove(state, queue, span, DELIVERY_LIMIT)
     else:
-        queue.counters.over_limit += piece.count
-        queue.returned.add(piece)
+        queue.counters.over_limit += span.count
+        queue.returned.add(span)
 
 
-def put_back(state: State, queue: Queue, piece: Piece, delay_ms: int = 0) -> None:
+def requeue_after(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:
     """Requeue messages at their original place, at once or after a delay (O-3)."""
     if delay_ms:
-        state.delays.delay(queue, piece, state.now_ms + delay_ms)
+        state.delays.delay(queue, span, state.now_ms + delay_ms)
     else:
-        queue.returned.add(piece)
+        queue.returned.add(span)
 
 
-def remove(state: State, queue: Queue, piece: Piece, reason: str) -> None:
+def remove(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Remove messages without an ack."""
-    count_removed(state, queue, reason, piece.count)
-    queue.leave(piece.key, piece.count, piece.size_bytes)
+    count_removed(state, queue, reason, span.count)
+    queue.leave(span.key, span.count, span.size_bytes)
 
 
 def count_removed(state: State, queue: Queue, reason: str, messages: int) -> None:
@@ -93,15 +93,15 @@ def count_removed(state: State, queue: Queue, reason: str, messages: int) -> Non
     state.losses.add(Loss(queue.name, reason), messages)
 
 
-def dead_letter(state: State, queue: Queue, piece: Piece, reason: str) -> None:
+def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Move messages to the queue's dead-letter queue, or park them behind those that wait for room."""
     moved = 0
     if not queue.parked.messages:
-        moved = _bury(state, queue, piece, reason, min(piece.count, _moves_left(state, queue)))
-    if moved == piece.count:
+        moved = _move_to_dead_letters(state, queue, span, reason, min(span.count, _moves_left(state, queue)))
+    if moved == span.count:
         return
-    piece.drop(moved)
-    queue.parked.add(Parked(piece, reason))
+    span.drop(moved)
+    queue.parked.add(Parked(span, reason))
     if queue.number not in state.unparking and has_due(queue):
         state.unparking[queue.number] = queue  # This entry has used its budget, so a tick moves the rest.
 
@@ -131,8 +131,8 @@ def has_due(owner: Queue) -> bool:
     if not owner.parked.messages:
         return False
     assert owner.dead_letters is not None
-    piece = owner.parked.first().piece
-    return owner.dead_letters.has_room(owner.body_bytes(piece.key, 1, piece.size_bytes))
+    span = owner.parked.first().span
+    return owner.dead_letters.has_room(owner.body_bytes(span.key, 1, span.size_bytes))
 
 
 def unpark(state: State, owner: Queue, budget: int) -> int:
@@ -140,7 +140,7 @@ def unpark(state: State, owner: Queue, budget: int) -> int:
     left = budget
     while left and owner.parked.messages:
         first = owner.parked.first()
-        moved = _bury(state, owner, first.piece, first.reason, min(left, first.piece.count))
+        moved = _move_to_dead_letters(state, owner, first.span, first.reason, min(left, first.span.count))
         if not moved:
             break
         owner.parked.take(moved)
@@ -148,34 +148,36 @@ def unpark(state: State, owner: Queue, budget: int) -> int:
     return budget - left
 
 
-def _bury(state: State, queue: Queue, piece: Piece, reason: str, messages: int) -> int:
+def _move_to_dead_letters(state: State, queue: Queue, span: MessageRange, reason: str, messages: int) -> int:
     target = queue.dead_letters
     assert target is not None
-    facts = Facts(queue.name, reason, piece.delivery_count, piece.first_failed_ms, piece.last_failed_ms)
-    moved = transfer(state, queue, target, piece, messages=messages, facts=facts)
+    facts = Facts(queue.name, reason, span.delivery_count, span.first_failed_ms, span.last_failed_ms)
+    moved = transfer(state, queue, target, span, messages=messages, facts=facts)
     if moved:
         count(queue.counters.dead_lettered, reason, moved)
         state.losses.add(Loss(queue.name, reason, target.name), moved)
     return moved
 
 
-def transfer(state: State, source: Queue, target: Queue, piece: Piece, *, messages: int, facts: Facts | None) -> int:
+def transfer(
+    state: State, source: Queue, target: Queue, span: MessageRange, *, messages: int, facts: Facts | None
+) -> int:
     """Move up to `messages` from the front of a range to the target's tail, and return how many left the source.
 
     It stops when the target is full. The messages are removed from the source's counts and records, but not from its
     lists. A message that is already in the target is not duplicated (P-6).
     """
     left = 0
-    for key in range(piece.key, piece.key + messages):
-        size_bytes = source.body_bytes(key, 1, piece.size_bytes)
-        if not _take_in(state, target, source.moves.position(key), size_bytes, facts):
+    for key in range(span.key, span.key + messages):
+        size_bytes = source.body_bytes(key, 1, span.size_bytes)
+        if not _move_in(state, target, source.moves.position(key), size_bytes, facts):
             break
         left += 1
-    source.leave(piece.key, left, piece.size_bytes)
+    source.leave(span.key, left, span.size_bytes)
     return left
 
 
-def _take_in(state: State, target: Queue, position: int, size_bytes: int, facts: Facts | None) -> bool:
+def _move_in(state: State, target: Queue, position: int, size_bytes: int, facts: Facts | None) -> bool:
     if target.holds_position(position):
         target.counters.merged += 1
         return True
@@ -244,27 +246,27 @@ def _digest(command: Redrive) -> bytes:
 def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) -> int:
     """Move up to `amount` of the named dead letters, as far as their targets are there and have room."""
     moved = 0
-    for piece in picking.ready_at(source, command.positions):
+    for span in peeking.ready_at(source, command.positions):
         if moved == amount:
             break
-        target = state.queues.get(_target_name(source, piece.key, command.target))
+        target = state.queues.get(_target_name(source, span.key, command.target))
         if target is None or target is source:
             continue
-        if transfer(state, source, target, piece, messages=1, facts=None):
-            picking.take(source, piece)
+        if transfer(state, source, target, span, messages=1, facts=None):
+            peeking.take(source, span)
             source.counters.redriven += 1
             moved += 1
     return moved
 
 
-def _first_ready(source: Queue) -> Piece:
+def _first_ready(source: Queue) -> MessageRange:
     """Return the oldest ready messages that share a history."""
-    piece = source.returned.first()
-    if piece is not None:
-        return piece
+    span = source.returned.first()
+    if span is not None:
+        return span
     run = source.fresh.first()
     assert run is not None
-    return Piece(*run)
+    return MessageRange(*run)
 
 
 def _target_name(source: Queue, key: int, target: str) -> str:
@@ -294,14 +296,14 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
     return moved
 
 
-def _next_move(source: Queue, first: Piece, target: str, messages_max: int) -> tuple[str, int]:
+def _next_move(source: Queue, first: MessageRange, target: str, messages_max: int) -> tuple[str, int]:
     """Return the queue that the first messages of a range move to, and how many of them move there together."""
     keys = range(first.key, first.key + min(first.count, messages_max))
     name, alike = next(groupby(_target_name(source, key, target) for key in keys))
     return name, sum(1 for _ in alike)
 
 
-def _drop_ready(source: Queue, first: Piece, messages: int) -> None:
+def _drop_ready(source: Queue, first: MessageRange, messages: int) -> None:
     """Remove the first ready messages from their list, after they have left the queue."""
     if not messages:
         return

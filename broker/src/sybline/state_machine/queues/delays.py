@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from sybline.state_machine.queues.pieces import Piece
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.ranges import MessageRange
 
 _BITS: Final = 64  # for each part of an entry
 _MASK: Final = (1 << _BITS) - 1
@@ -22,11 +22,11 @@ class Delays:
     def __init__(self) -> None:
         self._heap: list[int] = []
 
-    def delay(self, queue: Queue, piece: Piece, until_ms: int) -> None:
+    def delay(self, queue: Queue, span: MessageRange, until_ms: int) -> None:
         """Hold messages back until log time `until_ms`."""
-        piece.deadline_ms = until_ms
-        queue.delayed.add(piece)
-        heappush(self._heap, _entry(queue, piece))
+        span.deadline_ms = until_ms
+        queue.delayed.add(span)
+        heappush(self._heap, _entry(queue, span))
 
     def next_due_ms(self) -> int | None:
         """Return when the next messages are ready again, or None if there are none."""
@@ -38,11 +38,11 @@ class Delays:
         while used < budget and self._heap and self._heap[0] >> 2 * _BITS <= now_ms:
             entry = heappop(self._heap)
             queue = numbers[entry >> _BITS & _MASK]
-            piece = queue.delayed.at(entry & _MASK)
-            assert piece is not None
-            queue.delayed.remove(piece)
-            piece.deadline_ms = 0
-            queue.returned.add(piece)
+            span = queue.delayed.at(entry & _MASK)
+            assert span is not None
+            queue.delayed.remove(span)
+            span.deadline_ms = 0
+            queue.returned.add(span)
             used += 1
         return used
 
@@ -55,12 +55,12 @@ class Delays:
 
     def rebuild(self, queues: Iterable[Queue]) -> None:
         """Rebuild the heap from the queues."""
-        self._heap = [_entry(queue, piece) for queue in queues for piece in queue.delayed]
+        self._heap = [_entry(queue, span) for queue in queues for span in queue.delayed]
         heapify(self._heap)
 
     def __len__(self) -> int:
         return len(self._heap)
 
 
-def _entry(queue: Queue, piece: Piece) -> int:
-    return (piece.deadline_ms << _BITS | queue.number) << _BITS | piece.key
+def _entry(queue: Queue, span: MessageRange) -> int:
+    return (span.deadline_ms << _BITS | queue.number) << _BITS | span.key

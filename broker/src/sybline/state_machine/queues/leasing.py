@@ -17,8 +17,8 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Renew
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters
-from sybline.state_machine.queues.pieces import ATTEMPTS_MAX, Piece
 from sybline.state_machine.queues.queue import Holding, Queue
+from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.runs import Run
 from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Refused
 from sybline.state_machine.sizes import OWN_SIZES
@@ -41,14 +41,14 @@ def _varint_bytes(value: int) -> int:
     return max(1, (value.bit_length() + 6) // 7)
 
 
-class _Basket:
+class _Capacity:
     """The room left in a response. A message that is larger than a whole response is sent alone."""
 
     __slots__ = ("bytes", "is_full", "messages", "taken")
 
-    def __init__(self, messages: int, answer_bytes: int) -> None:
+    def __init__(self, messages: int, response_bytes: int) -> None:
         self.messages = messages
-        self.bytes = answer_bytes
+        self.bytes = response_bytes
         self.taken = 0
         self.is_full = messages <= 0
 
@@ -88,8 +88,8 @@ class _Plan:
     __slots__ = ("fresh", "renewed", "returned")
 
     def __init__(self) -> None:
-        self.renewed: list[tuple[Piece, int]] = []
-        self.returned: list[tuple[Piece, int]] = []
+        self.renewed: list[tuple[MessageRange, int]] = []
+        self.returned: list[tuple[MessageRange, int]] = []
         self.fresh: list[tuple[Run, int]] = []
 
 
@@ -115,44 +115,46 @@ def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
     is_new = caller.consumer not in queue.holdings
     if is_new and len(queue.holdings) >= limits.CONSUMERS_PER_QUEUE_MAX:
         return Refused(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
-    return lambda: _carry_out(state, queue, caller, plan, command.lease_ms)
+    return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 
 def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) -> _Plan:
     plan = _Plan()
-    basket = _Basket(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
+    capacity = _Capacity(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
     consumer = command.caller.consumer
     holding = queue.holdings.get(consumer)
     if holding is not None and holding.deadlines:
         if is_repeated:
-            _plan_renewals(plan, queue, holding, basket, command.lease_ms, now_ms)
-        basket.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
-    for piece in queue.returned:
-        if basket.is_full:
+            _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
+        capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
+    for span in queue.returned:
+        if capacity.is_full:
             break
-        if piece.is_withheld_from(consumer, now_ms):
+        if span.is_withheld_from(consumer, now_ms):
             continue
-        if piece.together_max:
-            basket.shrink(piece.together_max - basket.taken)
-            if basket.is_full:
+        if span.batch_max:
+            capacity.shrink(span.batch_max - capacity.taken)
+            if capacity.is_full:
                 break
-        _put(plan.returned, queue, piece, basket)
+        _put(plan.returned, queue, span, capacity)
     for run in queue.fresh.iterate():
-        if basket.is_full:
+        if capacity.is_full:
             break
-        fits = _fitting(queue, basket, run.key, run.messages, run.size_bytes)
+        fits = _fitting(queue, capacity, run.key, run.messages, run.size_bytes)
         if fits:
             plan.fresh.append((run, fits))
     return plan
 
 
-def _plan_renewals(plan: _Plan, queue: Queue, holding: Holding, basket: _Basket, lease_ms: int, now_ms: int) -> None:
-    for piece in queue.leased_pieces(holding):
-        if basket.is_full:
+def _plan_renewals(
+    plan: _Plan, queue: Queue, holding: Holding, capacity: _Capacity, lease_ms: int, now_ms: int
+) -> None:
+    for span in queue.leased_ranges(holding):
+        if capacity.is_full:
             break
-        if _renewed_until(piece, lease_ms, now_ms) <= now_ms:
+        if _renewed_until(span, lease_ms, now_ms) <= now_ms:
             continue  # It cannot be renewed any more (L-5), so the next tick requeues it.
-        _put(plan.renewed, queue, piece, basket)
+        _put(plan.renewed, queue, span, capacity)
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
@@ -166,58 +168,60 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        for piece in queue.leased_pieces(holding):
-            queue.renew(piece, piece.count, _renewed_until(piece, command.lease_ms, state.now_ms))
+        for span in queue.leased_ranges(holding):
+            queue.renew(span, span.count, _renewed_until(span, command.lease_ms, state.now_ms))
         return Done()
 
     return change
 
 
-def _fitting(queue: Queue, basket: _Basket, key: int, messages: int, size_bytes: int) -> int:
+def _fitting(queue: Queue, capacity: _Capacity, key: int, messages: int, size_bytes: int) -> int:
     """Take as many messages of a run as fit, and return how many."""
     if size_bytes < OWN_SIZES:
-        return basket.take(messages, size_bytes)
-    return basket.take_own(messages, queue.own_sizes.of(key, min(messages, basket.messages)))
+        return capacity.take(messages, size_bytes)
+    return capacity.take_own(messages, queue.own_sizes.of(key, min(messages, capacity.messages)))
 
 
-def _put(into: list[tuple[Piece, int]], queue: Queue, piece: Piece, basket: _Basket) -> None:
-    fits = _fitting(queue, basket, piece.key, piece.count, piece.size_bytes)
+def _put(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
+    fits = _fitting(queue, capacity, span.key, span.count, span.size_bytes)
     if fits:
-        into.append((piece, fits))
+        into.append((span, fits))
 
 
-def _renewed_until(piece: Piece, lease_ms: int, now_ms: int) -> int:
-    return max(piece.deadline_ms, min(now_ms + lease_ms, piece.since_ms + limits.LEASE_RENEWAL_MS_MAX))
+def _renewed_until(span: MessageRange, lease_ms: int, now_ms: int) -> int:
+    return max(span.deadline_ms, min(now_ms + lease_ms, span.since_ms + limits.LEASE_RENEWAL_MS_MAX))
 
 
-def _carry_out(state: State, queue: Queue, caller: Caller, plan: _Plan, lease_ms: int) -> AnyReply:
+def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease_ms: int) -> AnyReply:
     deadline_ms = state.now_ms + lease_ms
     holding = holding_of(state, queue, caller.consumer, deadline_ms)
-    pieces: list[Piece] = []
-    for piece, messages in plan.renewed:
-        queue.renew(piece, messages, _renewed_until(piece, lease_ms, state.now_ms))
-        pieces.append(piece)
-    for piece, messages in plan.returned:
-        piece.count = messages
-        queue.returned.remove(piece)
+    spans: list[MessageRange] = []
+    for span, messages in plan.renewed:
+        queue.renew(span, messages, _renewed_until(span, lease_ms, state.now_ms))
+        spans.append(span)
+    for span, messages in plan.returned:
+        span.count = messages
+        queue.returned.remove(span)
         queue.counters.redelivered += messages
-        pieces.append(_grant(queue, holding, piece, caller.consumer, deadline_ms, state.now_ms))
+        spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     for (key, _, size_bytes, entered_s), messages in plan.fresh:
-        piece = Piece(key, messages, size_bytes, entered_s)
-        pieces.append(_grant(queue, holding, piece, caller.consumer, deadline_ms, state.now_ms))
+        span = MessageRange(key, messages, size_bytes, entered_s)
+        spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     _drop_fresh(queue, plan.fresh)
-    return CheckedOut(tuple(_deliveries(queue, pieces)))
+    return CheckedOut(tuple(_deliveries(queue, spans)))
 
 
-def _grant(queue: Queue, holding: Holding, piece: Piece, consumer: bytes, deadline_ms: int, now_ms: int) -> Piece:
-    piece.acquired_count = min(piece.acquired_count + 1, ATTEMPTS_MAX)
-    piece.holder = consumer
-    piece.deadline_ms = deadline_ms
-    piece.since_ms = now_ms
-    piece.avoid_until_ms = 0
-    queue.lease(holding, piece)
-    queue.counters.delivered += piece.count
-    return piece
+def _grant(
+    queue: Queue, holding: Holding, span: MessageRange, consumer: bytes, deadline_ms: int, now_ms: int
+) -> MessageRange:
+    span.acquired_count = min(span.acquired_count + 1, ATTEMPTS_MAX)
+    span.holder = consumer
+    span.deadline_ms = deadline_ms
+    span.since_ms = now_ms
+    span.avoid_until_ms = 0
+    queue.lease(holding, span)
+    queue.counters.delivered += span.count
+    return span
 
 
 def _drop_fresh(queue: Queue, taken: list[tuple[Run, int]]) -> None:
@@ -230,18 +234,18 @@ def _drop_fresh(queue: Queue, taken: list[tuple[Run, int]]) -> None:
         queue.fresh.drop(len(taken), 0)
 
 
-def _deliveries(queue: Queue, pieces: list[Piece]) -> Iterable[Delivery]:
+def _deliveries(queue: Queue, spans: list[MessageRange]) -> Iterable[Delivery]:
     if not len(queue.moves):
-        for piece in pieces:
-            yield _delivery(piece, piece.key, piece.count)
+        for span in spans:
+            yield _delivery(span, span.key, span.count)
         return
-    for piece in pieces:
-        for key_range in queue.moves.by_key(piece.key, piece.count):
-            yield _delivery(piece, key_range.position, key_range.messages)
+    for span in spans:
+        for key_range in queue.moves.by_key(span.key, span.count):
+            yield _delivery(span, key_range.position, key_range.messages)
 
 
-def _delivery(piece: Piece, position: int, messages: int) -> Delivery:
-    return Delivery(position, messages, piece.size_bytes, piece.delivery_count, piece.acquired_count)
+def _delivery(span: MessageRange, position: int, messages: int) -> Delivery:
+    return Delivery(position, messages, span.size_bytes, span.delivery_count, span.acquired_count)
 
 
 # --- lease expiry ---
@@ -271,26 +275,26 @@ def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int
         holding = queue.holdings[consumer]
         if counted:
             leases = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items()]
-            used += _fail_unsettled(state, queue, holding, leases, budget - used, former=b"")[0]
+            used += _fail_unacked(state, queue, holding, leases, budget - used, former=b"")[0]
         else:
-            for piece in queue.leased_pieces(holding):
+            for span in queue.leased_ranges(holding):
                 if used >= budget:
                     return used
                 used += 1
-                queue.end_lease(piece)
-                piece.holder = b""
-                give_back(queue, piece)
+                queue.end_lease(span)
+                span.holder = b""
+                requeue(queue, span)
         if holding.deadlines:
             return used
         drop_holding(state, queue, consumer)
     return used
 
 
-def give_back(queue: Queue, piece: Piece, *, together_max: int = 0) -> None:
+def requeue(queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:
     """Requeue messages without counting a failed attempt."""
-    piece.deadline_ms, piece.since_ms = 0, together_max
-    queue.counters.returned += piece.count
-    queue.returned.add(piece)
+    span.deadline_ms, span.since_ms = 0, batch_max
+    queue.counters.returned += span.count
+    queue.returned.add(span)
 
 
 def drop_holding(state: State, queue: Queue, consumer: bytes) -> None:
@@ -327,13 +331,13 @@ def expire(state: State, now_ms: int, budget: int) -> int:
 def _expire_holding(state: State, queue: Queue, consumer: bytes, now_ms: int, budget: int) -> int:
     holding = queue.holdings[consumer]
     due = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items() if deadline_ms <= now_ms]
-    used, is_done = _fail_unsettled(state, queue, holding, due, budget, former=consumer)
+    used, is_done = _fail_unacked(state, queue, holding, due, budget, former=consumer)
     if is_done:  # otherwise the holding stays due, and the next tick goes on
-        _look_again(state, queue, consumer, holding)
+        _reschedule(state, queue, consumer, holding)
     return used
 
 
-def _fail_unsettled(
+def _fail_unacked(
     state: State, queue: Queue, holding: Holding, leases: list[tuple[int, int]], budget: int, *, former: bytes
 ) -> tuple[int, bool]:
     """End leases, given as (deadline, key), whose messages were neither acked nor nacked.
@@ -345,46 +349,46 @@ def _fail_unsettled(
     `former` is the consumer that may still ack or nack them (L-6). Returns the work done and whether all leases ended.
     """
     leases.sort(key=None if state.version >= 2 else itemgetter(1))
-    used, answer_ms, together = 0, -1, 1
+    used, batch_deadline_ms, together = 0, -1, 1
     for deadline_ms, key in leases:
-        if state.version >= 2 and deadline_ms != answer_ms:
-            answer_ms, together = deadline_ms, holding.ends[deadline_ms]
+        if state.version >= 2 and deadline_ms != batch_deadline_ms:
+            batch_deadline_ms, together = deadline_ms, holding.ends[deadline_ms]
         # Do not leave the last message of a batch to the next tick, which would count it as delivered alone.
         if used >= budget and (together == 1 or holding.ends[deadline_ms] > 1):
             return used, False
-        piece = queue.leased.at(key)
-        assert piece is not None
-        used += _cut(state, queue, piece, budget - used) if together == 1 else 1
-        queue.end_lease(piece)
-        piece.holder = former
-        together_max = _together_max(state, queue, together)
+        span = queue.leased.at(key)
+        assert span is not None
+        used += _cut(state, queue, span, budget - used) if together == 1 else 1
+        queue.end_lease(span)
+        span.holder = former
+        batch_max = _batch_max(state, queue, together)
         if together == 1:
-            dead_letters.fail(state, queue, piece, by_client=False, together_max=together_max)
+            dead_letters.fail(state, queue, span, by_client=False, batch_max=batch_max)
         else:
-            give_back(queue, piece, together_max=together_max)
+            requeue(queue, span, batch_max=batch_max)
     return used, True
 
 
-def _together_max(state: State, queue: Queue, unsettled: int) -> int:
+def _batch_max(state: State, queue: Queue, unacked: int) -> int:
     """Return the largest redelivery batch for this many messages that expired together, or 0 for no limit.
 
     Dead letters are inspected rather than processed, so their batches are never limited.
     """
     if state.version < 2 or queue.dead_letter_of:
         return 0
-    return max(1, unsettled // _SMALLER_GROUPS)
+    return max(1, unacked // _SMALLER_GROUPS)
 
 
-def _cut(state: State, queue: Queue, piece: Piece, budget: int) -> int:
+def _cut(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
     """Shorten the range to what this command may still fail, and return the cost. The rest stays leased."""
     limit = dead_letters.delivery_limit(state, queue)
-    if queue.dead_letters is None or limit is None or piece.delivery_count + 1 < limit:
+    if queue.dead_letters is None or limit is None or span.delivery_count + 1 < limit:
         return 1
-    piece.count = min(piece.count, budget)  # Each message is moved separately.
-    return piece.count
+    span.count = min(span.count, budget)  # Each message is moved separately.
+    return span.count
 
 
-def _look_again(state: State, queue: Queue, consumer: bytes, holding: Holding) -> None:
+def _reschedule(state: State, queue: Queue, consumer: bytes, holding: Holding) -> None:
     queue.changes()
     if not holding.deadlines:
         drop_holding(state, queue, consumer)

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from sybline.state_machine.queues.pieces import Pieces
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.ranges import RangeSet
 from sybline.state_machine.queues.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
@@ -64,7 +64,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
     found = _Found(end, runs_max)
     queues = [queue for queue in state.queues.values() if queue.total and queue.last_key >= start]
     for queue in queues:
-        _look_into(queue, start, found)
+        _scan_queue(queue, start, found)
     rows = found.parts[0] if len(found.parts) == 1 else sorted(chain.from_iterable(found.parts))
     return _union(rows, start, found.end)._replace(queues=len(queues))
 
@@ -74,22 +74,22 @@ def needs_body(state: State, start: int, end: int) -> bool:
     for queue in state.queues.values():
         if queue.total and queue.last_key >= start:
             found = _Found(end, 1)
-            _look_into(queue, start, found)
+            _scan_queue(queue, start, found)
             if found.parts:
                 return True
     return False
 
 
-def _look_into(queue: Queue, start: int, found: _Found) -> None:
+def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
     """Add the messages of each list of a queue. The key of a moved message is no position, so its record counts."""
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         first = queue.fresh.first_key()
         if first is not None and first < found.end:
             found.add(_fresh(queue.fresh, start, found, is_moved))
-        for pieces in queue.with_history:
-            if pieces.messages:
-                found.add(_pieces(pieces, start, found, is_moved))
+        for spans in queue.with_history:
+            if spans.messages:
+                found.add(_span_rows(spans, start, found, is_moved))
     if is_moved is not None:
         positions = queue.moves.positions_between(start, found.end)
         moves = queue.moves
@@ -112,21 +112,21 @@ def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> 
     return rows
 
 
-def _pieces(pieces: Pieces, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
+def _span_rows(spans: RangeSet, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
     rows = (
-        (piece.key, piece.count, piece.size_bytes)
-        for piece in pieces.overlapping(start, found.end)
-        if is_moved is None or not is_moved(piece.key)
+        (span.key, span.count, span.size_bytes)
+        for span in spans.overlapping(start, found.end)
+        if is_moved is None or not is_moved(span.key)
     )
     return list(islice(rows, found.runs_max + 1))
 
 
 def _size_at(queue: Queue, key: int) -> int:
     """Return the body size of a message of the queue."""
-    for pieces in queue.with_history:
-        piece = pieces.at(key)
-        if piece is not None:
-            return piece.size_bytes
+    for spans in queue.with_history:
+        span = spans.at(key)
+        if span is not None:
+            return span.size_bytes
     return queue.fresh.size_at(key) or 0
 
 

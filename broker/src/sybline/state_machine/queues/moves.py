@@ -94,9 +94,9 @@ class _MoveChunk(Paged):
         """Remove a record."""
         del self.keys[at], self.positions[at], self.numbers[at]
         if len(self.facts) > 2 * len(self.keys) + _SPARE_FACTS:
-            self._forget_facts()
+            self._compact_facts()
 
-    def _forget_facts(self) -> None:
+    def _compact_facts(self) -> None:
         """Drop the metadata that no record references."""
         used = sorted({0, *self.numbers})
         numbers = {old: number for number, old in enumerate(used)}

@@ -74,7 +74,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     for queue, load in loads.items():
         refused = _no_room(queue, load)
         if refused is not None:
-            return _count_refusal(state, queue, load, refused)
+            return _count_rejection(state, queue, load, refused)
     return lambda: _store(state, meta, command)
 
 
@@ -91,14 +91,14 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             return state.producers.reply_to(user, producer, command.sequence)
         if command.after != last:
             return Refused(Reason.FRAME_MISSING, values=(last, command.after))
-    refusals = _refuse_keys(state, command, parts)
+    rejections = _reject_keys(state, command, parts)
 
     def change() -> AnyReply:
-        _store_runs(state, meta, command, parts, first={number: each.stored for number, each in refusals.items()})
+        _store_runs(state, meta, command, parts, first={number: each.stored for number, each in rejections.items()})
         reply: AnyReply = Enqueued(meta.index)
-        if refusals:
-            _count_full_queues(state, command, refusals)
-            reply = PartlyEnqueued(meta.index, tuple(refusals[number] for number in sorted(refusals)))
+        if rejections:
+            _count_full_queues(state, command, rejections)
+            reply = PartlyEnqueued(meta.index, tuple(rejections[number] for number in sorted(rejections)))
         if producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply
@@ -126,13 +126,13 @@ def _read_parts(command: EnqueueFrame) -> list[_Part]:
     return parts
 
 
-def _refuse_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) -> dict[int, KeyRefused]:
+def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) -> dict[int, KeyRefused]:
     """Return the rejections of a frame, by routing key number.
 
     The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
     that batches many callers, however often they retry.
     """
-    refusals: dict[int, KeyRefused] = {}
+    rejections: dict[int, KeyRefused] = {}
     messages: dict[int, int] = defaultdict(int)  # These three are per key.
     body_bytes: dict[int, int] = defaultdict(int)
     runs: dict[int, int] = defaultdict(int)
@@ -144,20 +144,20 @@ def _refuse_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) ->
     stored_runs = 0
     for number in messages:
         key = command.routing_keys[number]
-        refused = _refuse_key(state, command.caller, key)
+        refused = _check_key(state, command.caller, key)
         queues = state.routing.keys.get(key) or ()
         stored_runs += runs[number] * len(queues)
         refused = refused or refuse_runs(stored_runs)
         if refused is not None:
-            refusals[number] = KeyRefused(number, refused)
+            rejections[number] = KeyRefused(number, refused)
             continue
         for queue in queues:
             loads.setdefault(queue, _Load()).add(messages[number], body_bytes[number])
         if any(_no_room(queue, loads[queue]) for queue in queues):
             for queue in queues:
                 loads[queue].add(-messages[number], -body_bytes[number])
-            refusals[number] = _fill(_single_sizes(number, parts), number, {queue: loads[queue] for queue in queues})
-    return refusals
+            rejections[number] = _fill(_single_sizes(number, parts), number, {queue: loads[queue] for queue in queues})
+    return rejections
 
 
 def _single_sizes(number: int, parts: Iterable[_Part]) -> Iterator[tuple[int, int]]:
@@ -204,20 +204,20 @@ def _full(queue: Queue, load: _Load, size_bytes: int) -> Refused | None:
     return None
 
 
-def _count_full_queues(state: State, command: EnqueueFrame, refusals: Mapping[int, KeyRefused]) -> None:
+def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRefused]) -> None:
     """Count the messages rejected by full queues, which shows an operator that a queue is too small."""
     messages = Counter[int]()
     for run in command.runs:
-        if run.key_number in refusals:
+        if run.key_number in rejections:
             messages[run.key_number] += run.count
-    for number, key in refusals.items():
+    for number, key in rejections.items():
         refused = key.refused
         if refused.reason in WITHOUT_ROOM:
             queue = state.queues[refused.subject]
             queue.count_rejected(refused.reason.value, messages[number] - key.stored, state.now_ms)
 
 
-def _refuse_key(state: State, caller: Caller, key: str) -> Refused | None:
+def _check_key(state: State, caller: Caller, key: str) -> Refused | None:
     refused = authorise(state, caller, Action.SUBMIT_BATCHED_MESSAGES, (key,))
     if refused is not None:
         return refused
@@ -290,7 +290,7 @@ def _no_room(queue: Queue, load: _Load) -> Refused | None:
     return None
 
 
-def _count_refusal(state: State, queue: Queue, load: _Load, refused: Refused) -> Effect:
+def _count_rejection(state: State, queue: Queue, load: _Load, refused: Refused) -> Effect:
     """Return an effect that counts the rejection, which shows an operator that the queue is too small."""
 
     def change() -> AnyReply:

@@ -17,11 +17,10 @@ from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.moves import MoveRecords
-from sybline.state_machine.queues.own_sizes import OwnSizes
 from sybline.state_machine.queues.parking import Parking, ParkingPages
-from sybline.state_machine.queues.pieces import Piece, Pieces
+from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.runs import Runs, RunsPages
-from sybline.state_machine.sizes import OWN_SIZES
+from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import column_from
 
@@ -78,13 +77,13 @@ class Holding:
         # Maps a deadline to its message count. Those messages came in one response, as the next has a later deadline.
         self.ends: dict[int, int] = {}
 
-    def add(self, piece: Piece) -> None:
+    def add(self, span: MessageRange) -> None:
         """Add a leased range."""
-        self.deadlines[piece.key] = piece.deadline_ms
-        self.ends[piece.deadline_ms] = self.ends.get(piece.deadline_ms, 0) + piece.count
-        self.messages += piece.count
+        self.deadlines[span.key] = span.deadline_ms
+        self.ends[span.deadline_ms] = self.ends.get(span.deadline_ms, 0) + span.count
+        self.messages += span.count
 
-    def remove(self, part: Piece, *, is_rest_left: bool) -> None:
+    def remove(self, part: MessageRange, *, is_rest_left: bool) -> None:
         """Remove messages of one leased range. `is_rest_left` means that later messages of it stay leased."""
         self.deadlines.pop(part.key, None)  # there is none if the leased range begins before the part
         if is_rest_left:
@@ -171,9 +170,9 @@ class Queue(Paged):
         self.producers: frozenset[str] | None = None  # None means no restriction (A-5)
         self.consumers: frozenset[str] | None = None
         self.fresh = Runs(self)
-        self.returned = Pieces(self)
-        self.leased = Pieces(self)
-        self.delayed = Pieces(self)  # Nacked with a delay; see `delays.py`.
+        self.returned = RangeSet(self)
+        self.leased = RangeSet(self)
+        self.delayed = RangeSet(self)  # Nacked with a delay; see `delays.py`.
         self.parked = Parking(self)
         self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
@@ -198,19 +197,19 @@ class Queue(Paged):
 
     # --- queries ---
     @property
-    def with_history(self) -> tuple[Pieces, ...]:
+    def with_history(self) -> tuple[RangeSet, ...]:
         """All messages but the fresh ones."""
-        return self.returned, self.leased, self.delayed, self.parked.pieces
+        return self.returned, self.leased, self.delayed, self.parked.spans
 
     def with_own_sizes(self) -> Iterator[tuple[int, int]]:
         """Yield key and number of all messages that have their sizes in `own_sizes`."""
         for key, messages, size_bytes, _ in self.fresh.iterate():
             if size_bytes >= OWN_SIZES:
                 yield key, messages
-        for pieces in self.with_history:
-            for piece in pieces:
-                if piece.size_bytes >= OWN_SIZES:
-                    yield piece.key, piece.count
+        for spans in self.with_history:
+            for span in spans:
+                if span.size_bytes >= OWN_SIZES:
+                    yield span.key, span.count
 
     @property
     def ready(self) -> int:
@@ -220,7 +219,7 @@ class Queue(Paged):
     @property
     def total(self) -> int:
         """Messages in every state (Q-2)."""
-        return self.fresh.messages + sum([pieces.messages for pieces in self.with_history])
+        return self.fresh.messages + sum([spans.messages for spans in self.with_history])
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether one more message fits."""
@@ -238,7 +237,7 @@ class Queue(Paged):
 
     def holds_key(self, key: int) -> bool:
         """Return whether a message with this key is here in any state."""
-        return self.fresh.holds(key) or any(pieces.at(key) is not None for pieces in self.with_history)
+        return self.fresh.holds(key) or any(spans.at(key) is not None for spans in self.with_history)
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
         """Return the bytes of messages of one run, which has this size."""
@@ -266,33 +265,33 @@ class Queue(Paged):
         return key if key < (index + 1) * limits.BATCH_MESSAGES_MAX else None
 
     # --- leased ---
-    def lease(self, holding: Holding, piece: Piece) -> None:
+    def lease(self, holding: Holding, span: MessageRange) -> None:
         """Add a range that is leased from now on."""
-        self.leased.add(piece)
-        holding.add(piece)
+        self.leased.add(span)
+        holding.add(span)
 
-    def leased_pieces(self, holding: Holding) -> Iterator[Piece]:
+    def leased_ranges(self, holding: Holding) -> Iterator[MessageRange]:
         """Yield the ranges of a holding in key order. A range may be changed once it was yielded."""
         for key in holding.sorted_keys():
-            piece = self.leased.at(key)
-            assert piece is not None
-            yield piece
+            span = self.leased.at(key)
+            assert span is not None
+            yield span
 
-    def renew(self, piece: Piece, messages: int, deadline_ms: int) -> None:
+    def renew(self, span: MessageRange, messages: int, deadline_ms: int) -> None:
         """Renew the lease of the first messages of a range, and shorten `span` to those messages."""
-        holding = self.holdings[piece.holder]
-        if messages < piece.count:
-            piece.count = messages
-            self.end_lease(piece)
-            piece.deadline_ms = deadline_ms
-            self.lease(holding, piece)
+        holding = self.holdings[span.holder]
+        if messages < span.count:
+            span.count = messages
+            self.end_lease(span)
+            span.deadline_ms = deadline_ms
+            self.lease(holding, span)
         else:
-            holding.remove(piece, is_rest_left=False)
-            piece.deadline_ms = deadline_ms
-            holding.add(piece)
-            self.leased.replace(piece)
+            holding.remove(span, is_rest_left=False)
+            span.deadline_ms = deadline_ms
+            holding.add(span)
+            self.leased.replace(span)
 
-    def end_lease(self, part: Piece) -> None:
+    def end_lease(self, part: MessageRange) -> None:
         """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
         self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))
 
@@ -372,8 +371,8 @@ class Queue(Paged):
             queue.own_sizes.keep_only(queue.with_own_sizes())
         queue.moves.load_pages(saved.moves, reader)
         queue.holdings = {consumer: Holding(due_ms) for consumer, due_ms in saved.holdings}
-        for piece in queue.leased:
-            queue.holdings[piece.holder].add(piece)
+        for span in queue.leased:
+            queue.holdings[span.holder].add(span)
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters
@@ -384,7 +383,7 @@ class Queue(Paged):
             saved.delayed,
             saved.own_sizes,
             saved.parked.order,
-            saved.parked.pieces,
+            saved.parked.spans,
             saved.moves,
         ):
             queue._pages.extend(column_from(PAGE_NUMBERS, column))

@@ -11,7 +11,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.memory import Memory
+from sybline.state_machine.repeats.expiring_table import ExpiringTable
 
 Operation: TypeAlias = tuple[str, ...]  # name of the command, then what it named
 _Done: TypeAlias = dict[Operation, int]
@@ -32,7 +32,7 @@ def _due_ms(done: _Done) -> int:
     return done[next(reversed(done))] + limits.RETRY_WINDOW_MS + 1
 
 
-class Operations(Memory[bytes, _Done]):
+class Operations(ExpiringTable[bytes, _Done]):
     """The operations of all sessions, least recently used first."""
 
     __slots__ = ()

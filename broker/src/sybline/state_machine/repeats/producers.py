@@ -11,7 +11,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.memory import Memory
+from sybline.state_machine.repeats.expiring_table import ExpiringTable
 from sybline.state_machine.replies import AnyReply, Enqueued
 from sybline.state_machine.versions import Stored
 
@@ -39,7 +39,7 @@ def _due_ms(row: ProducerRow) -> int:
     return row.last_ms + limits.PRODUCER_IDLE_MS
 
 
-class Producers(Memory[bytes, ProducerRow]):
+class Producers(ExpiringTable[bytes, ProducerRow]):
     """The producers of all users, least recently used first."""
 
     __slots__ = ()

@@ -13,7 +13,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.memory import Memory
+from sybline.state_machine.repeats.expiring_table import ExpiringTable
 from sybline.state_machine.replies import AnyReply, CheckedOut, Reason, Refused, Settled
 from sybline.state_machine.versions import Stored
 
@@ -101,7 +101,7 @@ def _due_ms(known: _ProcessReplies) -> int:
     return known.last_ms + limits.REQUEST_ORIGIN_IDLE_MS + 1
 
 
-class Requests(Memory[int, _ProcessReplies]):
+class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     """The cached replies of all processes, least recently used first."""
 
     __slots__ = ()

@@ -18,7 +18,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.memory import Memory
+from sybline.state_machine.repeats.expiring_table import ExpiringTable
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, column_bytes, column_from
 
@@ -31,11 +31,11 @@ _GRAIN_MS: Final = 10_000  # Adjacent ranges of the same 10 s are merged, and an
 _SPARE_IDS_SHARE: Final = 8  # The oldest ids are evicted once RETRY_IDS_MAX is exceeded by an eighth.
 
 
-class Settlement(IntEnum):
+class Outcome(IntEnum):
     """The outcome of a lease: ack, nack or reject. The values are stored in checkpoints and never change meaning."""
 
-    SETTLED = 0
-    RETURNED = 1
+    ACKED = 0
+    NACKED = 1
     DISCARDED = 2
 
 
@@ -44,7 +44,7 @@ class Remembered(NamedTuple):
 
     position: int
     messages: int
-    lately: bool
+    recent: bool
 
 
 class RangesRow(Stored, frozen=True):
@@ -88,7 +88,7 @@ class _Ranges:
                 return
         self._insert(start, end, now_ms)
 
-    def lately(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
+    def recent(self, start: int, end: int, now_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the parts of [start, end) that are remembered, in order."""
         for other in self._touching(start, end):
             other_end, time_ms = self.by_start[other]
@@ -129,9 +129,9 @@ class _Ranges:
         return next(iter(self.by_start.values()))[1]
 
 
-def scope_of(queue_number: int, settlement: Settlement) -> int:
+def scope_of(queue_number: int, outcome: Outcome) -> int:
     """Return the scope of this outcome in this queue."""
-    return queue_number << _SETTLEMENT_BITS | settlement
+    return queue_number << _SETTLEMENT_BITS | outcome
 
 
 def _ids_max() -> int:
@@ -143,7 +143,7 @@ def _due_ms(ranges: _Ranges) -> int:
     return -(-due_ms // _GRAIN_MS) * _GRAIN_MS
 
 
-class Retries(Memory[bytes, _Ranges]):
+class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
     """The recent outcomes of all sessions, least recently used first."""
 
     __slots__ = ()
@@ -168,14 +168,14 @@ class Retries(Memory[bytes, _Ranges]):
         at, end = position, position + count
         if ranges is not None:
             start = scope << _POSITION_BITS | position
-            for known, known_end in ranges.lately(start, start + count, now_ms):
+            for known, known_end in ranges.recent(start, start + count, now_ms):
                 known, known_end = known & _POSITION_MASK, known_end & _POSITION_MASK
                 if at < known:
-                    yield Remembered(at, known - at, lately=False)
-                yield Remembered(known, known_end - known, lately=True)
+                    yield Remembered(at, known - at, recent=False)
+                yield Remembered(known, known_end - known, recent=True)
                 at = known_end
         if at < end:
-            yield Remembered(at, end - at, lately=False)
+            yield Remembered(at, end - at, recent=False)
 
     def check_invariants(self) -> None:
         """Raise AssertionError when a table contradicts itself."""

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 import structlog
 
 from sybline import limits
-from sybline.config.loading import Loaded
+from sybline.config.loader import Loaded
 from sybline.config.problems import ConfigError
-from sybline.config.rules import check_together
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.config.sources import ALTERNATIVES
+from sybline.config.validation import find_conflicts
 from sybline.util.tasks import Pause
 from sybline.util.watched_files import BadContent, WatchedFiles
 
@@ -42,10 +42,10 @@ def split_change(running: Settings, wanted: Settings) -> Split:
         if value_of(wanted, path) != value_of(running, path) and not _comes_from_file(path, running, wanted)
     }
     live = {path: value for path, value in changed.items() if KEYS[path].is_live}
-    misfits: set[str] = set()
-    for problem in check_together(with_values(running, live), lambda path: path):
-        misfits |= problem.keys
-    live = {path: value for path, value in live.items() if path not in misfits}
+    conflicts: set[str] = set()
+    for problem in find_conflicts(with_values(running, live), lambda path: path):
+        conflicts |= problem.keys
+    live = {path: value for path, value in live.items() if path not in conflicts}
     return Split(live, tuple(path for path in changed if path not in live))
 
 
@@ -62,11 +62,11 @@ class LiveSettings:
         """Start with the loaded settings. `on_change` receives the effective settings after each change."""
         source = loaded.source
         self.has_file = source.file is not None
-        self._watched = WatchedFiles(source.read, source.load, self._refused)
+        self._watched = WatchedFiles(source.read, source.load, self._log_rejection)
         self._watched.adopt(loaded.content, loaded)
         self._on_change = on_change
         self._pause = Pause()
-        self.in_force = loaded.settings
+        self.effective = loaded.settings
         self.pending: tuple[str, ...] = ()
 
     @property
@@ -106,20 +106,20 @@ class LiveSettings:
     async def check(self) -> None:
         """Apply the file if it has changed and is valid. Otherwise keep the effective settings."""
         if self.has_file and await asyncio.to_thread(self._watched.check):
-            self._take(self._watched.made.settings)
+            self._apply(self._watched.made.settings)
 
-    def _take(self, wanted: Settings) -> None:
-        split = split_change(self.in_force, wanted)
-        before, self.in_force = self.in_force, with_values(self.in_force, split.live)
+    def _apply(self, wanted: Settings) -> None:
+        split = split_change(self.effective, wanted)
+        before, self.effective = self.effective, with_values(self.effective, split.live)
         self.pending = split.pending
         if split.live:
-            self._on_change(self.in_force)
-        changes = [_describe(path, before, self.in_force) for path in split.live]
+            self._on_change(self.effective)
+        changes = [_describe(path, before, self.effective) for path in split.live]
         log.info("settings_in_force", changes=changes, sha256=self.sha256)
         if split.pending:
             log.warning("settings_need_restart", keys=list(split.pending))
 
-    def _refused(self, error: BadContent) -> None:
+    def _log_rejection(self, error: BadContent) -> None:
         log.error("settings_refused", problems=_problems(error), kept_sha256=self.sha256)
 
 

@@ -9,7 +9,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Memory(Generic[K, V]):
+class ExpiringTable(Generic[K, V]):
     """A table whose rows expire from the front."""
 
     __slots__ = ("_decode", "_due_ms", "rows")

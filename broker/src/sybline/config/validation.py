@@ -18,7 +18,7 @@ def missing(key: str, why: str) -> str:
     return f"{key} ({original_name_of(key) or KEYS[key].environment_name}): missing; {why}"
 
 
-def check_together(settings: Settings, name_of: Names) -> Iterator[Problem]:
+def find_conflicts(settings: Settings, name_of: Names) -> Iterator[Problem]:
     """Yield every rule that the settings break."""
     yield from _check_heartbeat(settings, name_of)
     yield from _check_ports(settings, name_of)
@@ -52,7 +52,7 @@ def _check_ports(settings: Settings, name_of: Names) -> Iterator[Problem]:
     for one, other in combinations(ports, 2):
         if ports[one] == ports[other]:
             yield Problem(
-                f"{name_of(one)}, {name_of(other)}: both are {ports[one]}; allowed: a port of its own for each",
+                f"{name_of(one)}, {name_of(other)}: both are {ports[one]}; allowed: a different port for each",
                 frozenset({one, other}),
             )
 
@@ -61,7 +61,7 @@ def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:
     key, own = "member.peers", settings.member.id
     if settings.member.bootstrap and own is None:
         yield Problem(
-            missing("member.id", "with member.bootstrap each first member needs its number"),
+            missing("member.id", "with member.bootstrap each initial member needs an id"),
             frozenset({"member.id", "member.bootstrap"}),
         )
     if own in settings.member.peers:
@@ -83,7 +83,7 @@ def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:
         if first != member:
             yield Problem(
                 f"{name_of(key)}: {show(address)} is not allowed for members {first} and {member}; "
-                "allowed: an address of its own for each",
+                "allowed: a different address for each",
                 frozenset({key, "listen.peer_port"}),
             )
 
@@ -94,7 +94,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
     has_password = bool(admin.password.get_secret_value() or admin.password_file)
     if admin.generate_password and not has_password:
         yield Problem(
-            missing("admin.password_file", "admin.generate_password needs to know where to write"),
+            missing("admin.password_file", "admin.generate_password needs a file to write the password to"),
             frozenset({"admin.password_file", "admin.generate_password"}),
         )
     if settings.development:
@@ -103,7 +103,7 @@ def _check_secrets(settings: Settings) -> Iterator[Problem]:
     is_alone = settings.member.bootstrap and not settings.member.peers
     if not (is_alone or has_proof):
         yield Problem(
-            missing("peer.secret", "a secret that all members share, or TLS, is needed with peers and to join"),
+            missing("peer.secret", "a shared secret or TLS is required to have peers or to join a cluster"),
             # `member.peers` is left out, because the secret is required even if the peers are invalid.
             frozenset({"peer.secret", "peer.secret_file", "member.bootstrap", "tls.enabled", "development"}),
         )
@@ -153,7 +153,7 @@ def _check_pair(settings: Settings, name_of: Names, certificate: str, key: str) 
     given = [path for path in (certificate, key) if value_of(settings, path) is not None]
     if len(given) == 1:
         lacking = key if given == [certificate] else certificate
-        why = f"{name_of(given[0])} needs the other half of its pair"
+        why = f"{name_of(given[0])} is set, and a certificate and its key go together"
         yield Problem(missing(lacking, why), frozenset({certificate, key}))
 
 
@@ -161,7 +161,7 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
     """Check the Redis settings. Reachability is not checked, because a member starts without Redis."""
     redis, store = settings.redis, "sessions.store"
     if not settings.sessions.realm:
-        why = "clusters with the same realm accept each other's logins, so choose a name"
+        why = "clusters with the same realm accept each other's sessions, so choose a name"
         yield Problem(missing("sessions.realm", why), frozenset({store, "sessions.realm"}))
     where = "redis.addresses"
     addresses = [split_redis_address(each.strip()) for each in redis.addresses.split(",") if each.strip()]
@@ -174,7 +174,7 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
             frozenset({where, "redis.mode"}),
         )
     if redis.mode == "sentinel" and not redis.master_name:
-        why = "Sentinels know the server by this name"
+        why = "Sentinel needs the name of the master"
         yield Problem(missing("redis.master_name", why), frozenset({"redis.master_name", "redis.mode"}))
     databases = {redis.database, *(database for *_, database in addresses if database is not None)}
     if redis.mode == "cluster" and databases != {0}:
@@ -186,7 +186,7 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
         redis.tls and any(each[2] is False for each in addresses)
     ):
         yield Problem(
-            f"{name_of(where)}: some ask for TLS and some do not; allowed: all alike",
+            f"{name_of(where)}: some use TLS and some do not; allowed: all or none",
             frozenset({where, "redis.tls"}),
         )
     yield from _check_pair(settings, name_of, "redis.cert_file", "redis.key_file")

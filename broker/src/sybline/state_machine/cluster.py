@@ -2,7 +2,7 @@
 
 from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import AdoptSettings, ChooseSettings
+from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseVersion
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.replies import AnyReply, Done
@@ -28,6 +28,18 @@ def _replace(state: State, settings: CommonSettings) -> Decision:
 
     def change() -> AnyReply:
         state.settings = settings
+        return Done()
+
+    return change
+
+
+def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> Decision:
+    """Decide RaiseVersion. A version that is already reached, as when a new leader retries, changes nothing."""
+    if command.version <= state.version:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        state.version = command.version
         return Done()
 
     return change

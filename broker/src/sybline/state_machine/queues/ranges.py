@@ -1,7 +1,7 @@
 """Ranges of messages with a delivery history: leased ones, and ready ones that were leased before.
 
 A range is a run of messages with consecutive order keys, equal size and equal history. It is split only if a command
-treats its messages differently. `Pieces` stores ranges sorted by key, packed into chunks. A `Piece` is a copy, so
+treats its messages differently. `RangeSet` stores ranges sorted by key, packed into chunks. A `MessageRange` is a copy, so
 changing it does not change the set. This module knows nothing of queues or rules.
 """
 
@@ -17,7 +17,7 @@ from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
-CHUNK_PIECES: Final = 1024
+CHUNK_RANGES: Final = 1024
 _SPARE_HISTORIES: Final = 32  # Unreferenced histories are compacted only beyond this many.
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
 _HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a range, in their order
@@ -26,7 +26,7 @@ _PAGE: Final = struct.Struct("<II")  # ranges, histories
 ATTEMPTS_MAX: Final = (1 << 32) - 1  # A history stores the number of attempts in 32 bits.
 
 
-class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=False):
+class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=False):
     """`count` messages starting at `key`.
 
     For leased messages, `holder` is the consumer that leases them. For ready messages, it is the consumer whose lease
@@ -42,7 +42,7 @@ class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=Fa
     acquired_count: int = 0  # leases granted
     holder: bytes = b""
     deadline_ms: int = 0  # When the lease expires.
-    since_ms: int = 0  # When the lease was first granted (L-5). For ready messages, see `together_max`.
+    since_ms: int = 0  # When the lease was first granted (L-5). For ready messages, see `batch_max`.
     avoid_until_ms: int = 0
     first_failed_ms: int = 0
     last_failed_ms: int = 0
@@ -53,7 +53,7 @@ class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=Fa
         return self.key + self.count
 
     @property
-    def together_max(self) -> int:
+    def batch_max(self) -> int:
         """Return the largest batch in which these ready messages are redelivered (N-5), or 0 for no limit.
 
         It is stored in `since_ms`, because a ready message has no lease.
@@ -70,7 +70,7 @@ class Piece(Struct, array_like=True, forbid_unknown_fields=True, gc=False, eq=Fa
         self.count -= count
 
 
-class _PieceChunk(Paged):
+class _RangeChunk(Paged):
     """Up to CHUNK_PIECES ranges. Each history is stored once for neighbours that went through the same commands."""
 
     __slots__ = ("counts", "histories", "keys", "rows")
@@ -82,47 +82,49 @@ class _PieceChunk(Paged):
         self.rows = bytearray()
         self.histories: list[bytes] = []
 
-    def piece(self, at: int) -> Piece:
+    def span(self, at: int) -> MessageRange:
         """Return a range as a value."""
         size_bytes, entered_s, history = _ROW.unpack_from(self.rows, at * _ROW.size)
-        return Piece(self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history]))
+        return MessageRange(
+            self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history])
+        )
 
     def earliest_since_ms(self) -> int:
         """Return the smallest `since_ms`. Every listing asks for it, so this builds no ranges."""
         used = {history for _, _, history in _ROW.iter_unpack(self.rows)}
         return int(min(_HISTORY.unpack(self.histories[history])[_SINCE_FIELD] for history in used))
 
-    def insert(self, at: int, piece: Piece) -> None:
+    def insert(self, at: int, span: MessageRange) -> None:
         """Insert a range before the one at `at`."""
         start = at * _ROW.size
-        self.keys.insert(at, piece.key)
-        self.counts.insert(at, piece.count)
-        self.rows[start:start] = self._row(piece)
+        self.keys.insert(at, span.key)
+        self.counts.insert(at, span.count)
+        self.rows[start:start] = self._row(span)
 
-    def replace(self, at: int, piece: Piece) -> None:
+    def replace(self, at: int, span: MessageRange) -> None:
         """Give the range at `at` another history."""
         start = at * _ROW.size
-        self.rows[start : start + _ROW.size] = self._row(piece)
+        self.rows[start : start + _ROW.size] = self._row(span)
 
-    def _row(self, piece: Piece) -> bytes:
+    def _row(self, span: MessageRange) -> bytes:
         history = _HISTORY.pack(
-            piece.delivery_count,
-            piece.acquired_count,
-            piece.holder,
-            piece.deadline_ms,
-            piece.since_ms,
-            piece.avoid_until_ms,
-            piece.first_failed_ms,
-            piece.last_failed_ms,
+            span.delivery_count,
+            span.acquired_count,
+            span.holder,
+            span.deadline_ms,
+            span.since_ms,
+            span.avoid_until_ms,
+            span.first_failed_ms,
+            span.last_failed_ms,
         )
         histories = self.histories
         if not histories or histories[-1] != history:
             if len(histories) >= 2 * len(self.keys) + _SPARE_HISTORIES:
-                self._forget_histories()
+                self._compact_histories()
             self.histories.append(history)
-        return _ROW.pack(piece.size_bytes, piece.entered_s, len(self.histories) - 1)
+        return _ROW.pack(span.size_bytes, span.entered_s, len(self.histories) - 1)
 
-    def _forget_histories(self) -> None:
+    def _compact_histories(self) -> None:
         """Drop the histories that no range has any more."""
         numbers: dict[bytes, int] = {}
         rows = bytearray()
@@ -147,15 +149,15 @@ class _PieceChunk(Paged):
             del self.keys[at], self.counts[at], self.rows[row]
         return end < last
 
-    def cut(self, at: int) -> "_PieceChunk":
+    def cut(self, at: int) -> "_RangeChunk":
         """Keep the ranges before `at` and return the others."""
-        rest = _PieceChunk()
+        rest = _RangeChunk()
         rest.keys, self.keys = self.keys[at:], self.keys[:at]
         rest.counts, self.counts = self.counts[at:], self.counts[:at]
         rest.rows, self.rows = self.rows[at * _ROW.size :], self.rows[: at * _ROW.size]
         rest.histories = self.histories
-        rest._forget_histories()
-        self._forget_histories()
+        rest._compact_histories()
+        self._compact_histories()
         return rest
 
     def encode(self, capture: Capture) -> bytes:
@@ -164,12 +166,12 @@ class _PieceChunk(Paged):
         return b"".join((counts, *columns, *self.histories))
 
     @classmethod
-    def decode(cls, page: bytes) -> "_PieceChunk":
+    def decode(cls, page: bytes) -> "_RangeChunk":
         """Return the ranges in a page."""
-        pieces, histories = _PAGE.unpack_from(page)
+        spans, histories = _PAGE.unpack_from(page)
         ends = [_PAGE.size]
         for row_bytes in (8, 4, _ROW.size):
-            ends.append(ends[-1] + pieces * row_bytes)
+            ends.append(ends[-1] + spans * row_bytes)
         chunk = cls()
         chunk.keys = column_from(KEYS, page[ends[0] : ends[1]])
         chunk.counts = column_from(NUMBERS, page[ends[1] : ends[2]])
@@ -179,7 +181,7 @@ class _PieceChunk(Paged):
         return chunk
 
 
-class Pieces:
+class RangeSet:
     """Disjoint ranges sorted by key; in chunks, so that a change moves at most one of them."""
 
     __slots__ = ("_chunks", "_firsts", "_owner", "messages")
@@ -188,36 +190,36 @@ class Pieces:
         """`owner` is the part whose page references the pages of the ranges."""
         self._owner = owner
         self._firsts: list[int] = []  # smallest key of each chunk
-        self._chunks: list[_PieceChunk] = []
+        self._chunks: list[_RangeChunk] = []
         self.messages = 0
 
     # --- mutations ---
-    def add(self, piece: Piece) -> None:
+    def add(self, span: MessageRange) -> None:
         """Add a range that overlaps none."""
         self._owner.changes()
-        self.messages += piece.count
-        number, at = self._place_for(piece.key)
+        self.messages += span.count
+        number, at = self._place_for(span.key)
         chunk = self._chunks[number]
         chunk.changes()
-        chunk.insert(at, piece)
+        chunk.insert(at, span)
         if at == 0:
-            self._firsts[number] = piece.key
+            self._firsts[number] = span.key
 
     def _place_for(self, key: int) -> tuple[int, int]:
         """Return the number of a chunk with room, and the place in it, where a range with this key belongs."""
         if not self._firsts:
-            self._open_chunk(0, key, _PieceChunk())
+            self._open_chunk(0, key, _RangeChunk())
             return 0, 0
         number = self._chunk(key)
         chunk = self._chunks[number]
         at = bisect_right(chunk.keys, key)
-        if len(chunk.keys) < CHUNK_PIECES:
+        if len(chunk.keys) < CHUNK_RANGES:
             return number, at
-        # If keys come in ascending order, full chunks stay full. If they come in falling order, the next chunk fills up.
+        # With ascending keys, full chunks stay full. With descending keys, the next chunk fills up.
         if at == len(chunk.keys):
             number += 1
-            if number == len(self._chunks) or len(self._chunks[number].keys) == CHUNK_PIECES:
-                self._open_chunk(number, key, _PieceChunk())
+            if number == len(self._chunks) or len(self._chunks[number].keys) == CHUNK_RANGES:
+                self._open_chunk(number, key, _RangeChunk())
             return number, 0
         self._halve(number)
         return self._place_for(key)
@@ -225,14 +227,14 @@ class Pieces:
     def _halve(self, number: int) -> None:
         chunk = self._chunks[number]
         chunk.changes()
-        rest = chunk.cut(CHUNK_PIECES // 2)
+        rest = chunk.cut(CHUNK_RANGES // 2)
         self._open_chunk(number + 1, rest.keys[0], rest)
 
-    def _open_chunk(self, number: int, first: int, chunk: _PieceChunk) -> None:
+    def _open_chunk(self, number: int, first: int, chunk: _RangeChunk) -> None:
         self._firsts.insert(number, first)
         self._chunks.insert(number, chunk)
 
-    def remove(self, part: Piece) -> bool:
+    def remove(self, part: MessageRange) -> bool:
         """Remove messages of one stored range. Return whether messages behind them are left in that range."""
         self._owner.changes()
         number, at = self._find(part.key)
@@ -244,17 +246,17 @@ class Pieces:
             del self._firsts[number], self._chunks[number]
             return False
         self._firsts[number] = chunk.keys[0]
-        if len(chunk.keys) > CHUNK_PIECES:
+        if len(chunk.keys) > CHUNK_RANGES:
             self._halve(number)
         return is_left
 
-    def replace(self, piece: Piece) -> None:
+    def replace(self, span: MessageRange) -> None:
         """Give the stored range with this key and count the history of `span`."""
         self._owner.changes()
-        number, at = self._find(piece.key)
+        number, at = self._find(span.key)
         chunk = self._chunks[number]
         chunk.changes()
-        chunk.replace(at, piece)
+        chunk.replace(at, span)
 
     def clear(self) -> None:
         """Remove everything."""
@@ -264,7 +266,7 @@ class Pieces:
         self.messages = 0
 
     # --- queries ---
-    def at(self, key: int) -> Piece | None:
+    def at(self, key: int) -> MessageRange | None:
         """Return the range that covers the key."""
         if not self._firsts:
             return None
@@ -272,26 +274,26 @@ class Pieces:
         at = bisect_right(chunk.keys, key) - 1
         if at < 0 or key >= chunk.keys[at] + chunk.counts[at]:
             return None
-        return chunk.piece(at)
+        return chunk.span(at)
 
-    def part(self, start: int, end: int) -> tuple[int, Piece | None]:
+    def part(self, start: int, end: int) -> tuple[int, MessageRange | None]:
         """Return the end of the first part of [start, end), and the range that covers this part, if any."""
         if not self._firsts:
             return end, None
         number, at = self._find(start)
         chunk = self._chunks[number]
         if at >= 0 and start < chunk.keys[at] + chunk.counts[at]:
-            piece = chunk.piece(at)
-            stop = min(piece.end, end)
-            piece.key, piece.count = start, stop - start
-            return stop, piece
+            span = chunk.span(at)
+            stop = min(span.end, end)
+            span.key, span.count = start, stop - start
+            return stop, span
         if at + 1 < len(chunk.keys):
             return min(chunk.keys[at + 1], end), None
         if number + 1 < len(self._firsts):
             return min(self._firsts[number + 1], end), None
         return end, None
 
-    def overlapping(self, start: int, end: int) -> Iterator[Piece]:
+    def overlapping(self, start: int, end: int) -> Iterator[MessageRange]:
         """Yield the ranges with a key in [start, end), in order; do not modify it while iterating."""
         if not self._firsts:
             return
@@ -304,21 +306,21 @@ class Pieces:
                 if key >= end:
                     return
                 if key + chunk.counts[place] > start:
-                    yield chunk.piece(place)
+                    yield chunk.span(place)
             number, at = number + 1, 0
 
-    def first(self) -> Piece | None:
+    def first(self) -> MessageRange | None:
         """Return the range with the smallest key."""
-        return self._chunks[0].piece(0) if self._chunks else None
+        return self._chunks[0].span(0) if self._chunks else None
 
     def earliest_since_ms(self) -> int | None:
         """Return the smallest `since_ms` of all ranges, or None if there are none."""
         return min((chunk.earliest_since_ms() for chunk in self._chunks), default=None)
 
-    def __iter__(self) -> Iterator[Piece]:
+    def __iter__(self) -> Iterator[MessageRange]:
         for chunk in self._chunks:
             for at in range(len(chunk.keys)):
-                yield chunk.piece(at)
+                yield chunk.span(at)
 
     def __len__(self) -> int:
         """Return the number of ranges."""
@@ -340,7 +342,7 @@ class Pieces:
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty object from pages."""
         for number in column_from(PAGE_NUMBERS, pages):
-            chunk = _PieceChunk.decode(reader.read(number))
+            chunk = _RangeChunk.decode(reader.read(number))
             reader.adopt(chunk, number)
             self._open_chunk(len(self._chunks), chunk.keys[0], chunk)
             self.messages += sum(chunk.counts)

@@ -9,7 +9,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.memory import Memory
+from sybline.state_machine.repeats.expiring_table import ExpiringTable
 from sybline.state_machine.replies import Reason, Refused
 from sybline.state_machine.versions import Stored
 
@@ -36,7 +36,7 @@ def _due_ms(record: KeyRecord) -> int:
     return record.expires_ms
 
 
-class IdempotencyKeys(Memory[str, KeyRecord]):
+class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
     """The live keys, in the order of their expiry."""
 
     __slots__ = ()

@@ -16,9 +16,9 @@ from pydantic_core import ErrorDetails
 
 from sybline import limits
 from sybline.addresses import split_address
+from sybline.config.compat.stored_paths import DATA_KEY, choose_paths
 from sybline.config.original_names import NAMES, find_missing, implied_by, read_original_names
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
-from sybline.config.rules import check_together, missing
 from sybline.config.settings import KEYS, Settings, value_of, with_values
 from sybline.config.sources import (
     ALTERNATIVES,
@@ -33,18 +33,18 @@ from sybline.config.sources import (
     read_tree,
     read_yaml,
 )
-from sybline.config.stored_paths import DATA_KEY, choose_paths
+from sybline.config.validation import find_conflicts, missing
 from sybline.config.values import SECRET_FILE_BYTES_MAX, read_secret_text
 from sybline.util.text import trim, trim_path
 
 # Placeholders for invalid values, so that the other keys can be validated. Rules about invalid keys are skipped.
-_STAND_INS: Final[Mapping[str, str | Mapping[str, str]]] = {
+_PLACEHOLDERS: Final[Mapping[str, str | Mapping[str, str]]] = {
     "member.id": "1",
     "member.peers": {str(limits.MEMBER_ID_MAX): "stand.in"},
 }
 _STORE: Final = "sessions.store"
 _FOR_TLS: Final = ("tls.", "metrics.", "member.cluster_id")
-PLAIN_TEXT_WARNING = "TLS is off: clients and members talk in plain text"
+PLAIN_TEXT_WARNING = "TLS is off: clients and members communicate in plaintext"
 
 
 def optional_file(file: Path) -> Path:
@@ -144,7 +144,7 @@ def check_tree(tree: Mapping[str, Any], *, under: str) -> Settings:
     """
     given, problems = merge([read_tree(tree, under)])
     settings, wrong, found = _parse(given, unusable=frozenset())
-    problems += [*found, *_check_together(settings, given, wrong)]
+    problems += [*found, *_find_conflicts(settings, given, wrong)]
     if problems:
         raise ConfigError(tuple(problems))
     return settings
@@ -172,7 +172,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     original = read_original_names(source.environment, with_redis=store is not None and store.value == "redis")
     given, problems = merge([defaults, implied_by(original), file, original, own, overrides])
     problems += [] if file.is_unread else find_missing(given)
-    choice = choose_paths(given, outweighed=_find_outweighed(given, defaults, file))
+    choice = choose_paths(given, overriding=_find_overriding_default(given, defaults, file))
     given = choice.given
     problems += choice.problems
     settings, wrong, found = _parse(given, unusable=frozenset((file.unusable | original.unusable) - given.keys()))
@@ -184,7 +184,7 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
         if KEYS[key].is_secret and each.untrimmed
     }
     settings, unreadable, found = _read_secret_files(settings, given, earlier_secrets)
-    problems += [*found, *([] if file.is_unread else _check_together(settings, given, wrong | unreadable))]
+    problems += [*found, *([] if file.is_unread else _find_conflicts(settings, given, wrong | unreadable))]
     warnings = (
         *file.warnings,
         *original.warnings,
@@ -194,8 +194,8 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
         *(() if settings.development or settings.tls.enabled or file.is_unread else (PLAIN_TEXT_WARNING,)),
     )
     if problems:
-        says_all_of_tls = not (file.is_unread or any(key.startswith(_FOR_TLS) for key in wrong))
-        raise ConfigError(tuple(problems), warnings=warnings, settings=settings if says_all_of_tls else None)
+        has_valid_tls = not (file.is_unread or any(key.startswith(_FOR_TLS) for key in wrong))
+        raise ConfigError(tuple(problems), warnings=warnings, settings=settings if has_valid_tls else None)
     return Loaded(
         settings=_with_peer_ports(settings),
         warnings=warnings,
@@ -206,11 +206,11 @@ def _load(source: Source, content: ConfigContents, file: Reading) -> Loaded:
     )
 
 
-def _check_together(settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]) -> list[str]:
+def _find_conflicts(settings: Settings, given: Mapping[str, Given], wrong: frozenset[str]) -> list[str]:
     """Return the conflicts between keys, skipping keys that are invalid by themselves."""
     return [
         problem.text
-        for problem in check_together(settings, lambda key: _name_of(key, given))
+        for problem in find_conflicts(settings, lambda key: _name_of(key, given))
         if not problem.keys & wrong
     ]
 
@@ -224,7 +224,7 @@ def _find_overridden(original: Mapping[str, Given], own: Mapping[str, Given]) ->
     ]
 
 
-def _find_outweighed(given: Mapping[str, Given], defaults: Reading, file: Reading) -> Given | None:
+def _find_overriding_default(given: Mapping[str, Given], defaults: Reading, file: Reading) -> Given | None:
     """Return the container image's data directory if it overrode the user's in release 0.1.0, as DATA_DIR."""
     chosen = given.get(DATA_KEY)
     was_weaker = chosen is not None and (chosen is file.given.get(DATA_KEY) or chosen.name == "RAFT_VOL_DIR")
@@ -273,7 +273,7 @@ def _parse(given: Mapping[str, Given], *, unusable: frozenset[str]) -> tuple[Set
             wrong.add(key)
             problems.append(_describe(key, details, given))
     usable = {key: each for key, each in given.items() if key not in wrong}
-    usable |= {key: Given(key, value) for key, value in _STAND_INS.items() if key in wrong}
+    usable |= {key: Given(key, value) for key, value in _PLACEHOLDERS.items() if key in wrong}
     return Settings.model_validate(_build_tree(usable)), frozenset(wrong), problems
 
 

@@ -28,7 +28,7 @@ class Choice:
     warnings: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
-    def settle(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
+    def resolve(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
         """Use the path `stored` for a key if only that path is in use. `why` describes the bug in release 0.1.0.
 
         With `is_as_good`, the data may stay there, so no warning is logged.
@@ -48,25 +48,25 @@ class Choice:
             return
         self.warnings.append(
             f"{wanted.name}: {show(stored)} is used because it exists, but {why}; "
-            f"to end this warning, stop the member and move it to {show(wanted.value)}"
+            f"to silence this warning, stop the member and move it to {show(wanted.value)}"
         )
 
 
-def choose_paths(given: Mapping[str, Given], *, outweighed: Given | None = None) -> Choice:
+def choose_paths(given: Mapping[str, Given], *, overriding: Given | None = None) -> Choice:
     """Return the given values, with the path that release 0.1.0 used wherever only that one is in use.
 
-    `outweighed` is the container image's data directory, if it overrode the given one in that release.
+    `overriding` is the container image's data directory, if it overrode the given one in that release.
     """
     choice = Choice(dict(given))
     for key, each in given.items():
         if KEYS[key].is_path and each.untrimmed:
-            choice.settle(key, each.untrimmed, "white space around a value is not part of it")
-    if outweighed is not None:
-        stored, wanted = str(outweighed.value), str(choice.given[DATA_KEY].value)
-        why = f"{outweighed.name} is a default that this setting replaces"
+            choice.resolve(key, each.untrimmed, "white space around a value is not part of it")
+    if overriding is not None:
+        stored, wanted = str(overriding.value), str(choice.given[DATA_KEY].value)
+        why = f"{overriding.name} is a default that this setting replaces"
         # This holds in the operator's pods, whose volume is /data and whose file says /data/sybline.
         is_as_good = _device_of(Path(stored)) == _device_of(Path(wanted))
-        choice.settle(DATA_KEY, stored, why, is_as_good=is_as_good)
+        choice.resolve(DATA_KEY, stored, why, is_as_good=is_as_good)
     return choice
 
 
