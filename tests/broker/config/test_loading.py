@@ -203,7 +203,7 @@ def test_a_first_member_needs_a_number_and_one_that_joins_does_not() -> None:
 
 def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
     (said,) = problems({"SYBLINE_ADMIN_PASSWORD": "x"})
-    assert said.startswith("peer.secret (CLUSTER_SECRET): missing; a secret that all members share")
+    assert said.startswith("peer.secret (CLUSTER_SECRET): missing; a shared secret or TLS")
     assert load({"SYBLINE_ADMIN_PASSWORD": "x", "TLS_ENABLED": "true"})
 
 

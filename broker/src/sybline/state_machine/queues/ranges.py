@@ -1,8 +1,8 @@
 """Ranges of messages with a delivery history: leased ones, and ready ones that were leased before.
 
 A range is a run of messages with consecutive order keys, equal size and equal history. It is split only if a command
-treats its messages differently. `RangeSet` stores ranges sorted by key, packed into chunks. A `MessageRange` is a copy, so
-changing it does not change the set. This module knows nothing of queues or rules.
+treats its messages differently. `RangeSet` stores ranges sorted by key, packed into chunks. A `MessageRange` is a copy,
+so changing it does not change the set. This module knows nothing of queues or rules.
 """
 
 import struct
@@ -71,7 +71,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
 
 
 class _RangeChunk(Paged):
-    """Up to CHUNK_PIECES ranges. Each history is stored once for neighbours that went through the same commands."""
+    """Up to CHUNK_RANGES ranges. Each history is stored once for neighbours that went through the same commands."""
 
     __slots__ = ("counts", "histories", "keys", "rows")
 
