@@ -117,7 +117,7 @@ def test_plain_text_outside_development_costs_a_warning() -> None:
 def test_members_trust_each_other_by_tls_or_by_a_secret() -> None:
     without = {name: value for name, value in WITH_PEERS.items() if name != "CLUSTER_SECRET"}
     assert load({**without, "TLS_ENABLED": "true"}).settings.tls.enabled
-    assert problems(without)[0].startswith("peer.secret (CLUSTER_SECRET): missing; a secret that")
+    assert problems(without)[0].startswith("peer.secret (CLUSTER_SECRET): missing; a shared secret")
 
 
 @pytest.mark.parametrize(

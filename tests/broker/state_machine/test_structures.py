@@ -192,10 +192,10 @@ def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are
             position
             for part in memory.cut(CONSUMER, 1, 0, 9_000, now_ms)
             for position in range(part.position, part.position + part.messages)
-            if part.lately
+            if part.recent
         }
         assert set(answered[-40:]) <= known <= set(answered)
-        assert [part.lately for part in memory.cut(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
+        assert [part.recent for part in memory.cut(CONSUMER, 2, 0, 9_000, now_ms)] == [False]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
