@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sybline.cli.own_member import OPERATOR_CONFIG
+from sybline.cli.connection import OPERATOR_CONFIG
 from sybline_operator.manifests.certificates import host_names
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
@@ -32,8 +32,8 @@ pytestmark = pytest.mark.integration
 POD = "orders-0"
 # The installed command, except that volumes are mounted at other paths.
 EXEC = (
-    "import sys; from pathlib import Path; from sybline.cli import main, own_member; "
-    "own_member.OPERATOR_CONFIG = Path(sys.argv.pop(1)); sys.exit(main.main())"
+    "import sys; from pathlib import Path; from sybline.cli import connection, main; "
+    "connection.OPERATOR_CONFIG = Path(sys.argv.pop(1)); sys.exit(main.main())"
 )
 
 

@@ -79,7 +79,7 @@ async def ask(server: str, method: str, request: Any) -> Any:
     """Return a member's answer to an administrator, as the commands get it, without a process of its own."""
     access = Access((server,), ADMIN, ADMIN_PASSWORD, token="").for_administration()
     async with connected(access, timeout_s=COMMAND_S) as client:
-        return await client.call_until_known(method, request)
+        return await client.call_with_retries(method, request)
 
 
 async def membership(server: str) -> admin.Membership:

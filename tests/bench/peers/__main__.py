@@ -22,7 +22,7 @@ from pathlib import Path
 
 import uvloop
 
-from sybline.cli.argument_values import seconds, whole_number
+from sybline.cli.arguments import seconds, whole_number
 from tests.bench.peers import installing, table
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.figures import FIGURES, Figure, Row

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from charts.generate import VERSION
-from sybline.cli.client_command import NO_READER_STATUS
 from sybline.cli.main import main
+from sybline.cli.runner import NO_READER_STATUS
 from tests.support.waiting import HANG_S
 
 MODULES_THAT_TAKE_LONG = ("cryptography", "grpc", "pydantic", "structlog", "uvloop", "yaml")

@@ -10,10 +10,10 @@ from typing import IO, Any
 
 import pytest
 
-from sybline.cli.client_command import NO_READER_STATUS
 from sybline.cli.commands import consuming
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
+from sybline.cli.runner import NO_READER_STATUS
 from sybline.client.access import Access
 from sybline.errors import NoLeader
 from tests.support.api_server import Api, serving_api

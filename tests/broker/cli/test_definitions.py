@@ -320,7 +320,7 @@ async def test_an_empty_access_list_gets_a_warning(typed: Typed, file: Path, ent
 
 # --- time ---
 async def test_each_change_has_its_own_timeout(typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    call, left_s = MemberClient.call_until_known, []
+    call, left_s = MemberClient.call_with_retries, []
 
     async def slow_call(client: MemberClient, *arguments: Any, **options: Any) -> Any:
         left_s.append(client.left_s)
@@ -328,7 +328,7 @@ async def test_each_change_has_its_own_timeout(typed: Typed, file: Path, monkeyp
         client._ends_s -= 100  # as if it had taken all the time that there was
         return response
 
-    monkeypatch.setattr(MemberClient, "call_until_known", slow_call)
+    monkeypatch.setattr(MemberClient, "call_with_retries", slow_call)
     file.write_text("queues: {a: , b: , c: }")
     assert (await typed(f"definitions apply {file} --timeout 100"))[0] == 0
     assert [each > 50 for each in left_s] == [True] * 3

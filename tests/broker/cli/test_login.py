@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.connection_arguments import NoCredentials, load_access
+from sybline.cli.connection import UsageError, load_access
 from sybline.cli.main import build_parser, main
 from sybline.client.access import Access
 from tests.support.api_server import Api, serving_api
@@ -80,7 +80,7 @@ async def test_logins_have_names_and_arguments_and_variables_outweigh_them(
         return load_access(build_parser().parse_args(["queues", "list", *arguments]))
 
     kept = load()
-    with pytest.raises(NoCredentials):  # another cluster must not see the token
+    with pytest.raises(UsageError):  # another cluster must not see the token
         load("--server", "elsewhere")
     assert load("--server", "elsewhere", "--profile", "default").token == kept.token
     monkeypatch.setenv("SYB_PROFILE", "boss")

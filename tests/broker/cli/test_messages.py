@@ -13,11 +13,11 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.cli import member_client
-from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
 from sybline.cli.commands.publishing import publish
-from sybline.cli.connection_arguments import load_access
+from sybline.cli.connection import load_access
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
+from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.errors import NoLeader, OutcomeUnknown

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from sybline.cli.main import main
-from sybline.cli.profiles import BadProfile, read_profile
+from sybline.cli.profiles import ProfileError, read_profile
 from sybline.config import ConfigError, load_settings
 from sybline.definitions.changes import compare
 from sybline.definitions.file import parse_text
@@ -172,6 +172,6 @@ def test_definitions_and_their_changes_have_no_password_in_their_repr() -> None:
 def test_a_damaged_profile_is_rejected_without_its_token(content: str, tmp_path: Path) -> None:
     (tmp_path / "sybline/logins").mkdir(parents=True)
     (tmp_path / "sybline/logins/default.json").write_text(content)
-    with pytest.raises(BadProfile) as caught:
+    with pytest.raises(ProfileError) as caught:
         read_profile("default", {"XDG_CONFIG_HOME": str(tmp_path)})
     assert "hunter2" not in str(caught.value)

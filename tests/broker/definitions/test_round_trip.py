@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from sybline.api.error_texts import CallError
 from sybline.auth.tokens import hash_token, new_consumer
-from sybline.cli.results import Shown, _format
+from sybline.cli.output import CommandResult, _format
 from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.file import parse_text
 from sybline.definitions.model import Definitions
@@ -145,7 +145,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
 
 async def export(api: Api, output: str) -> Definitions:
     content = (await fetch_definitions(log_in(api, "mover").call, password_hashes=True)).as_content()
-    return parse_text("export", _format(Shown(content, ""), output).encode(), bytes)
+    return parse_text("export", _format(CommandResult(content, ""), output).encode(), bytes)
 
 
 async def move(steps: list[Step], output: str) -> None:

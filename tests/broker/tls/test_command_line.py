@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.connection_arguments import NoCredentials, load_access
+from sybline.cli.connection import UsageError, load_access
 from sybline.cli.main import build_parser
 from sybline.client.access import Certificates
 from tests.support.certificates import PEM_SPELLINGS, Authority, files_in, material
@@ -35,5 +35,5 @@ def test_a_command_names_the_file_that_it_cannot_use(tmp_path: Path, name: str) 
     ca = Authority()
     for each, content in material(ca.issue(identity=""), ca).items():
         (tmp_path / each).write_bytes(b"rubbish" if each == name else content)
-    with pytest.raises(NoCredentials, match=f"{tmp_path / name}: does not hold"):
+    with pytest.raises(UsageError, match=f"{tmp_path / name}: does not hold"):
         load(tmp_path)

@@ -14,9 +14,8 @@ import sys
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from sybline.cli.argument_values import hide_secrets, parse_text
+from sybline.cli.arguments import hide_secrets, parse_text
 from sybline.cli.bench import command as bench
-from sybline.cli.client_command import INTERRUPTED_STATUS, NO_READER_STATUS
 from sybline.cli.commands import (
     completion,
     config_check,
@@ -37,6 +36,7 @@ from sybline.cli.commands import (
     version,
 )
 from sybline.cli.dev import command as dev
+from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS
 from sybline.cli.top import command as top
 from sybline.util.text import escape_controls, trim
 

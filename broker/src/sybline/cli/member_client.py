@@ -10,7 +10,7 @@ from typing import Any, Final
 import grpc
 
 from sybline import limits
-from sybline.cli.stopping import finish
+from sybline.cli.signals import finish
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
 from sybline.client.errors import classify, read_reason
@@ -132,9 +132,9 @@ class MemberClient:
             CommandFailed: the outcome is unknown, and another attempt could duplicate the effect.
         """
         repeated_for_s = limits.IDEMPOTENCY_WINDOW_MS / 1000 - _LAST_TRY_S
-        return await self.call_until_known(method, request, key=secrets.token_hex(), repeated_for_s=repeated_for_s)
+        return await self.call_with_retries(method, request, key=secrets.token_hex(), repeated_for_s=repeated_for_s)
 
-    async def call_until_known(
+    async def call_with_retries(
         self, method: str, request: Any, *, key: str = "", repeated_for_s: float = math.inf
     ) -> Any:
         """Retry a call after transient errors until its outcome is known.
@@ -215,7 +215,7 @@ class MemberClient:
         """
         if self.has_own_session:
             self._ends_s = asyncio.get_running_loop().time() + within_s
-            await self.call_until_known("LogOut", mq_pb2.LogOutRequest())
+            await self.call_with_retries("LogOut", mq_pb2.LogOutRequest())
             self._connection.forget_session()
 
     async def close(self) -> None:
@@ -239,7 +239,7 @@ class SessionKeeper:
             self._due_s = clock() + response.token_ends_in_ms / 2_000
 
 
-async def open_kept_session(access: Access, *, timeout_s: float) -> tuple[str, int]:
+async def open_saved_session(access: Access, *, timeout_s: float) -> tuple[str, int]:
     """Log in and leave the session open. Return its token and its lifetime in milliseconds.
 
     Raises:
@@ -250,7 +250,7 @@ async def open_kept_session(access: Access, *, timeout_s: float) -> tuple[str, i
         return client.keep_session(), me.token_ends_in_ms
 
 
-async def end_kept_session(access: Access, *, timeout_s: float) -> None:
+async def end_saved_session(access: Access, *, timeout_s: float) -> None:
     """End the session of a saved login. It is not an error if it has ended already.
 
     Raises:
@@ -258,7 +258,7 @@ async def end_kept_session(access: Access, *, timeout_s: float) -> None:
     """
     with contextlib.suppress(SessionEnded):
         async with connected(access, timeout_s=timeout_s) as client:
-            await client.call_until_known("LogOut", mq_pb2.LogOutRequest())
+            await client.call_with_retries("LogOut", mq_pb2.LogOutRequest())
 
 
 @contextlib.asynccontextmanager

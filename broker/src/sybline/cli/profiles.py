@@ -26,7 +26,7 @@ _FILE_BYTES_MAX: Final = 1 << 20
 _NOT_OURS: Final = "not a login that sybline wrote; remove the file and log in again"
 
 
-class BadProfile(Exception):
+class ProfileError(Exception):
     """A saved login cannot be read or written. The text says what to do."""
 
 
@@ -65,7 +65,7 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
     """Return a saved login, or None if it does not exist or this process cannot read it.
 
     Raises:
-        BadProfile: the file is malformed.
+        ProfileError: the file is malformed.
     """
     directory = _find_directory(environment)
     if directory is None:
@@ -77,24 +77,24 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
     except OSError:  # in a container, the home directory may be another user's
         return None
     except DocumentError as error:
-        raise BadProfile(f"{path}: {_NOT_OURS} ({error})") from error
+        raise ProfileError(f"{path}: {_NOT_OURS} ({error})") from error
     match kept:
         case {"servers": [*servers], "user": str(user), "token": str(token)} if servers:
             paths = {key: kept[key] for key in _PATHS if kept.get(key)}
             if all(isinstance(each, str) for each in (*servers, *paths.values(), token)):
                 return Profile(name, tuple(servers), user, token, **{key: Path(each) for key, each in paths.items()})
-    raise BadProfile(f"{path}: {_NOT_OURS}")
+    raise ProfileError(f"{path}: {_NOT_OURS}")
 
 
 def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
     """Save a login atomically, replacing one of the same name, and return its path.
 
     Raises:
-        BadProfile: the file cannot be written.
+        ProfileError: the file cannot be written.
     """
     directory = _find_directory(environment)
     if directory is None:
-        raise BadProfile("there is no home directory to save the login in: set XDG_CONFIG_HOME")
+        raise ProfileError("there is no home directory to save the login in: set XDG_CONFIG_HOME")
     kept = {"servers": profile.servers, "user": profile.user, "token": profile.token}
     paths = {key: str(path) for key in _PATHS if (path := getattr(profile, key)) is not None}
     path = directory / f"{profile.name}.json"
@@ -109,7 +109,7 @@ def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
         finally:
             written.unlink(missing_ok=True)
     except OSError as error:
-        raise BadProfile(f"{path}: {error.strerror}") from error
+        raise ProfileError(f"{path}: {error.strerror}") from error
     return path
 
 
@@ -117,14 +117,14 @@ def remove_profile(name: str, environment: Mapping[str, str]) -> None:
     """Delete a saved login.
 
     Raises:
-        BadProfile: the file cannot be removed.
+        ProfileError: the file cannot be removed.
     """
     directory = _find_directory(environment)
     if directory is not None:
         try:
             (directory / f"{name}.json").unlink(missing_ok=True)
         except OSError as error:
-            raise BadProfile(f"{directory / name}.json: {error.strerror}") from error
+            raise ProfileError(f"{directory / name}.json: {error.strerror}") from error
 
 
 def list_profiles(environment: Mapping[str, str]) -> list[str]:

@@ -5,11 +5,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.argument_values import seconds, whole_number
+from sybline.cli.arguments import add_command, add_group, seconds, whole_number
 from sybline.cli.bench.figures import TIME_BYTES
-from sybline.cli.client_command import run_client
-from sybline.cli.connection_arguments import add_connection_arguments
-from sybline.cli.parsers import add_command, add_group
+from sybline.cli.connection import add_connection_arguments
+from sybline.cli.runner import run_client
 from sybline.client.access import Access
 
 _CONNECTIONS_MAX: Final = 1_000
@@ -142,7 +141,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _run(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.bench.run import Bench
-    from sybline.cli.stopping import run_until_stopped
+    from sybline.cli.signals import run_until_stopped
 
     bench = Bench(arguments, access)
     return run_until_stopped(bench.run(), end_early=bench.end_early)

@@ -18,7 +18,7 @@ from typing import Any, Final
 from sybline import limits
 from sybline.cli.bench.figures import TIME_BYTES, Figures
 from sybline.cli.member_client import CommandFailed
-from sybline.cli.stopping import finish
+from sybline.cli.signals import finish
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.errors import BrokerError

@@ -6,8 +6,7 @@ from contextlib import suppress
 from typing import Final
 
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.results import Shown
-from sybline.cli.tables import show_span, show_table
+from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.client.listing import list_all
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, mq_pb2
@@ -19,42 +18,44 @@ _DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other r
 _OWN_ROLE: Final = "user."  # prefix of the per-user role that holds the permissions of --producer and --consumer
 
 
-async def list_users(client: MemberClient, arguments: Namespace) -> Shown:
+async def list_users(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return all users."""
     found = await list_all(
         client.call, "Accounts.ListUsers", pb.ListUsersRequest(prefix=arguments.prefix), pb.ListUsersResponse()
     )
     rows = [("USER", "SESSIONS", "ROLES")]
     rows += [(user.name, str(user.sessions), ", ".join(user.roles) or "-") for user in found.users]
-    return Shown(found, "\n".join(show_table(rows)))
+    return CommandResult(found, "\n".join(format_table(rows)))
 
 
-async def add_user(client: MemberClient, arguments: Namespace) -> Shown:
+async def add_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
     own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
         username=arguments.name, password=arguments.new_password, roles=(*arguments.role, *own)
     )
     try:
-        response = await client.call_until_known("Accounts.CreateUser", request)
+        response = await client.call_with_retries("Accounts.CreateUser", request)
     except CallFailed:
         for role in own:
             with suppress(CallFailed):  # members reject this if the user was created after all
-                await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role))
+                await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role))
         raise
     if not request.roles:
-        return Shown(response, f"user {arguments.name} has no permissions yet: use `users assign` or `users allow`")
-    return Shown(response, f"user {arguments.name} has the roles {', '.join(request.roles)}")
+        return CommandResult(
+            response, f"user {arguments.name} has no permissions yet: use `users assign` or `users allow`"
+        )
+    return CommandResult(response, f"user {arguments.name} has the roles {', '.join(request.roles)}")
 
 
-async def allow_user(client: MemberClient, arguments: Namespace) -> Shown:
+async def allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Add permissions to the user's own role."""
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("nothing to allow: give --producer or --consumer")
     role = await _allow(client, arguments, await _find_role(client, _OWN_ROLE + arguments.name))
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
-    response = await client.call_until_known("Accounts.AssignRole", request)
-    return Shown(response, f"user {arguments.name} has the permission through the role {role}")
+    response = await client.call_with_retries("Accounts.AssignRole", request)
+    return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
 
 
 async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
@@ -77,7 +78,7 @@ async def _allow(client: MemberClient, arguments: Namespace, role: pb.Role | Non
             right = rights.setdefault(action, pb.Right(action=action))
             right.allow.extend(entity for entity in entities if entity not in right.allow)
     rights.setdefault(_OWN_PASSWORD, pb.Right(action=_OWN_PASSWORD, allow=["*"]))
-    await client.call_until_known("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
+    await client.call_with_retries("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
     return name
 
 
@@ -86,16 +87,16 @@ async def _find_role(client: MemberClient, name: str) -> pb.Role | None:
     return next((role for role in listed.roles if role.name == name), None)
 
 
-async def remove_user(client: MemberClient, arguments: Namespace) -> Shown:
+async def remove_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a user, and the role that only it had."""
-    response = await client.call_until_known("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
+    response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
     role = await _find_role(client, _OWN_ROLE + arguments.name)
     if role is not None and not role.users:
-        await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
-    return Shown(response, f"user {arguments.name} is deleted")
+        await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
+    return CommandResult(response, f"user {arguments.name} is deleted")
 
 
-async def set_password(client: MemberClient, arguments: Namespace) -> Shown:
+async def set_password(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Change a user's password. To change one's own, members require the old password."""
     name, password, access = arguments.name, arguments.new_password, client.access
     if name == access.user and access.password:
@@ -103,47 +104,49 @@ async def set_password(client: MemberClient, arguments: Namespace) -> Shown:
         response = await client.call("ChangePassword", change)
     else:
         response = await client.call("SetPassword", admin_pb2.SetPasswordRequest(username=name, password=password))
-    return Shown(response, f"{name} has a new password")
+    return CommandResult(response, f"{name} has a new password")
 
 
-async def assign(client: MemberClient, arguments: Namespace) -> Shown:
+async def assign(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Give a user a role."""
     request = pb.AssignRoleRequest(username=arguments.name, role=arguments.role)
-    response = await client.call_until_known("Accounts.AssignRole", request)
-    return Shown(response, f"user {arguments.name} has the role {arguments.role}")
+    response = await client.call_with_retries("Accounts.AssignRole", request)
+    return CommandResult(response, f"user {arguments.name} has the role {arguments.role}")
 
 
-async def unassign(client: MemberClient, arguments: Namespace) -> Shown:
+async def unassign(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Take a role away from a user."""
     request = pb.UnassignRoleRequest(username=arguments.name, role=arguments.role)
-    response = await client.call_until_known("Accounts.UnassignRole", request)
-    return Shown(response, f"user {arguments.name} no longer has the role {arguments.role}")
+    response = await client.call_with_retries("Accounts.UnassignRole", request)
+    return CommandResult(response, f"user {arguments.name} no longer has the role {arguments.role}")
 
 
-async def disable(client: MemberClient, arguments: Namespace) -> Shown:
+async def disable(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Deny a user every action and end its sessions. It keeps its other roles for `enable`."""
     request = pb.AssignRoleRequest(username=arguments.name, role=_DENY_ROLE)
-    await client.call_until_known("Accounts.AssignRole", request)
-    response = await client.call_until_known("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
-    return Shown(response, f"user {arguments.name} is disabled until `sybline users enable {arguments.name}`")
+    await client.call_with_retries("Accounts.AssignRole", request)
+    response = await client.call_with_retries("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
+    return CommandResult(response, f"user {arguments.name} is disabled until `sybline users enable {arguments.name}`")
 
 
-async def enable(client: MemberClient, arguments: Namespace) -> Shown:
+async def enable(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Undo `disable`."""
     request = pb.UnassignRoleRequest(username=arguments.name, role=_DENY_ROLE)
-    response = await client.call_until_known("Accounts.UnassignRole", request)
-    return Shown(response, f"user {arguments.name} is enabled")
+    response = await client.call_with_retries("Accounts.UnassignRole", request)
+    return CommandResult(response, f"user {arguments.name} is enabled")
 
 
-async def may(client: MemberClient, arguments: Namespace) -> Shown:
+async def may(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Check whether a user has a permission."""
     request = pb.CheckAccessRequest(username=arguments.name, action=arguments.what, entity=arguments.entity)
     response = await client.call("Accounts.CheckAccess", request)
-    return Shown(response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1)
+    return CommandResult(
+        response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1
+    )
 
 
 # --- roles ---
-async def list_roles(client: MemberClient, arguments: Namespace) -> Shown:
+async def list_roles(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return all roles with their permissions."""
     found = await list_all(
         client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=arguments.prefix), pb.ListRolesResponse()
@@ -152,20 +155,20 @@ async def list_roles(client: MemberClient, arguments: Namespace) -> Shown:
     for role in found.roles:
         name = f"{role.name} (built in)" if role.built_in else role.name
         rows.append((name, str(role.users), _describe(role.rights)))
-    return Shown(found, "\n".join(show_table(rows)))
+    return CommandResult(found, "\n".join(format_table(rows)))
 
 
-async def show_role(client: MemberClient, arguments: Namespace) -> Shown:
+async def show_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return one role."""
     role = await _find_role(client, arguments.name)
     if role is None:
         raise CommandFailed(f"there is no role {arguments.name}; `sybline roles list` shows all")
     rows = [("role", role.name), ("users", str(role.users))]
     rows += [(right.action, _describe_names(right)) for right in role.rights]
-    return Shown(role, "\n".join(show_table(rows)))
+    return CommandResult(role, "\n".join(format_table(rows)))
 
 
-async def put_role(client: MemberClient, arguments: Namespace) -> Shown:
+async def put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a role, or replace its permissions."""
     rights: dict[str, pb.Right] = {}
     for verdict in ("allow", "deny"):
@@ -173,45 +176,49 @@ async def put_role(client: MemberClient, arguments: Namespace) -> Shown:
             right = rights.setdefault(action, pb.Right(action=action))
             getattr(right, verdict).append(entity)
     request = pb.PutRoleRequest(name=arguments.name, rights=rights.values())
-    response = await client.call_until_known("Accounts.PutRole", request)
-    return Shown(response, f"role {arguments.name}: {_describe(request.rights)}")
+    response = await client.call_with_retries("Accounts.PutRole", request)
+    return CommandResult(response, f"role {arguments.name}: {_describe(request.rights)}")
 
 
-async def delete_role(client: MemberClient, arguments: Namespace) -> Shown:
+async def delete_role(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a role."""
-    response = await client.call_until_known("Accounts.DeleteRole", pb.DeleteRoleRequest(name=arguments.name))
-    return Shown(response, f"role {arguments.name} is deleted")
+    response = await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=arguments.name))
+    return CommandResult(response, f"role {arguments.name} is deleted")
 
 
 # --- sessions ---
-async def list_sessions(client: MemberClient, arguments: Namespace) -> Shown:
+async def list_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return sessions with the messages that each has leased."""
     request = pb.ListSessionsRequest(username=arguments.name)
     found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
     rows = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
     for each in found.sessions:
-        held = ", ".join(f"{one.messages:,} of {one.queue} for {show_span(one.held_ms)}" for one in each.held) or "-"
-        rows.append((each.username, each.id, f"{show_span(each.used_ms_ago)} ago", show_span(each.ends_in_ms), held))
-    return Shown(found, "\n".join(show_table(rows)) if found.sessions else "no sessions")
+        held = (
+            ", ".join(f"{one.messages:,} of {one.queue} for {format_duration(one.held_ms)}" for one in each.held) or "-"
+        )
+        rows.append(
+            (each.username, each.id, f"{format_duration(each.used_ms_ago)} ago", format_duration(each.ends_in_ms), held)
+        )
+    return CommandResult(found, "\n".join(format_table(rows)) if found.sessions else "no sessions")
 
 
-async def end_sessions(client: MemberClient, arguments: Namespace) -> Shown:
+async def end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
     """End the sessions of a user."""
     request = pb.EndSessionsRequest(username=arguments.name, id=arguments.id)
-    response = await client.call_until_known("Accounts.EndSessions", request)
-    return Shown(response, f"{response.ended} sessions ended")
+    response = await client.call_with_retries("Accounts.EndSessions", request)
+    return CommandResult(response, f"{response.ended} sessions ended")
 
 
-async def who_am_i(client: MemberClient, _: Namespace) -> Shown:
+async def who_am_i(client: MemberClient, _: Namespace) -> CommandResult:
     """Return the user of the login."""
     me = await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())
     rows = [
         ("user", me.username),
         ("roles", ", ".join(me.roles) or "none"),
         ("permissions", _describe(me.rights)),
-        ("login expires in", show_span(me.token_ends_in_ms)),
+        ("login expires in", format_duration(me.token_ends_in_ms)),
     ]
-    return Shown(me, "\n".join(show_table(rows)))
+    return CommandResult(me, "\n".join(format_table(rows)))
 
 
 # --- helpers ---

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator
 from typing import Any, Final
 
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command
 
 _SHELLS: Final = ("bash", "zsh", "fish")
 _EXAMPLES: Final = """\

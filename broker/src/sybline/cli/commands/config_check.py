@@ -3,11 +3,12 @@
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from sybline.cli.parsers import add_command, add_group
-from sybline.cli.settings_arguments import (
+from sybline.cli.arguments import (
     WRONG_SETTINGS_STATUS,
+    add_command,
+    add_group,
     add_settings_arguments,
-    load_or_raise,
+    load_settings_or_raise,
     print_lines,
 )
 
@@ -44,7 +45,7 @@ def run(arguments: argparse.Namespace) -> int:
     from sybline.config.settings import KEYS, show_setting, value_of
 
     try:
-        loaded = load_or_raise(arguments)
+        loaded = load_settings_or_raise(arguments)
     except ConfigError as error:
         print_lines(error.problems)
         print_lines(() if error.settings is None else _check_files(error.settings))

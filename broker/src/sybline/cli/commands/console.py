@@ -5,9 +5,9 @@ import sys
 from typing import Any, Final
 
 from sybline.addresses import split_address
-from sybline.cli.client_command import run_client
-from sybline.cli.connection_arguments import add_server_arguments, load_servers
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command
+from sybline.cli.connection import add_server_arguments, load_servers
+from sybline.cli.runner import run_client
 from sybline.client.access import Access
 from sybline.util.text import trim
 
@@ -65,7 +65,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _serve(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.stopping import Stopped, run_until_stopped
+    from sybline.cli.signals import Stopped, run_until_stopped
     from sybline.console.serving import serve
 
     try:

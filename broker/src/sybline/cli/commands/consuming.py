@@ -13,10 +13,10 @@ import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
-from sybline.cli.reader import Reader
-from sybline.cli.stopping import finish
+from sybline.cli.signals import finish
+from sybline.cli.stdio import Reader
 from sybline.client.access import Access
 from sybline.util.text import escape_controls
 from sybline.v1 import mq_pb2
@@ -33,7 +33,7 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
 
     Raises:
         CommandFailed: a call failed, or fewer messages than --count arrived.
-        NoCredentials: `--peek` was given a token instead of a password.
+        UsageError: `--peek` was given a token instead of a password.
     """
     if sys.stdout is None:  # as after `>&-`
         raise CommandFailed("standard output is closed: nothing was fetched")
@@ -56,12 +56,12 @@ async def _peek(arguments: argparse.Namespace, access: Access) -> Sequence[Any]:
     """Lease messages, requeue them at once, and return them."""
     if access.token:
         text = "--peek needs a password: it logs out to requeue the messages, which would end the token"
-        raise NoCredentials(f"{text}; `sybline queues peek` needs none")
+        raise UsageError(f"{text}; `sybline queues peek` needs none")
     async with connected(access, timeout_s=arguments.timeout) as client:
         amount = arguments.count or _LEASED_MAX
         request = mq_pb2.RequestMessageData(queueName=arguments.queue, amount=amount)
         try:
-            messages: Sequence[Any] = (await client.call_until_known("GetMessages", request)).messages
+            messages: Sequence[Any] = (await client.call_with_retries("GetMessages", request)).messages
         finally:
             await finish(_requeue(client))
         return messages
@@ -197,7 +197,7 @@ class _Consumer:
         if self._read_ids:
             request = mq_pb2.BatchAckUpdate(queueName=self._queue, id=self._read_ids)
             try:
-                await self._client.call_until_known("BatchAck", request)
+                await self._client.call_with_retries("BatchAck", request)
             except CallFailed as error:
                 text = f"{len(self._read_ids)} messages were printed and may be redelivered, because their ack failed"
                 raise CommandFailed(f"{text}: {error}") from error
@@ -205,7 +205,7 @@ class _Consumer:
             self._read_ids.clear()
 
     async def _get_messages(self, amount: int) -> Any:
-        return await self._client.call_until_known(
+        return await self._client.call_with_retries(
             "GetMessages", mq_pb2.RequestMessageData(queueName=self._queue, amount=amount)
         )
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from textwrap import indent
 from typing import Any, Final
 
-from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
-from sybline.cli.results import Shown
+from sybline.cli.output import CommandResult
 from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.changes import Change, ChangePlan
 from sybline.definitions.model import BadDefinitions, Definitions
@@ -16,15 +16,17 @@ from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
 
-async def export(client: MemberClient, arguments: Namespace) -> Shown:
+async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the definitions of the cluster."""
-    return Shown((await fetch_definitions(client.call, password_hashes=arguments.password_hashes)).as_content(), "")
+    return CommandResult(
+        (await fetch_definitions(client.call, password_hashes=arguments.password_hashes)).as_content(), ""
+    )
 
 
-async def diff(client: MemberClient, arguments: Namespace) -> Shown:
+async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the changes that `apply` would make, with exit status 1 if there are any."""
     changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
-    return Shown([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
+    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
 
 
 async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
@@ -34,7 +36,7 @@ async def preview_apply(client: MemberClient, arguments: Namespace) -> str | Non
     return f"the file would\n{indent(_list(deletions), '  ')}\n" if deletions else None
 
 
-async def apply(client: MemberClient, arguments: Namespace) -> Shown:
+async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Apply the changes. After an error the earlier ones remain, and applying the file again makes the rest."""
     changes = _warn(await _plan(client, arguments), arguments.wanted)
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
@@ -43,11 +45,11 @@ async def apply(client: MemberClient, arguments: Namespace) -> Shown:
     for number, change in enumerate(changes):
         client.extend(arguments.timeout)
         try:
-            await client.call_until_known(change.method, change.request)
+            await client.call_with_retries(change.method, change.request)
         except CommandFailed as error:
             made = f"{number} of {len(changes)} changes were made; apply the file again for the rest"
             raise CommandFailed(f"{change.action}: {error}; {made}") from error
-    return Shown([change.text for change in changes], _list(changes) or "nothing to change")
+    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
 
 
 async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
@@ -58,7 +60,7 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
     try:
         return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
     except BadDefinitions as error:
-        raise NoCredentials(str(error)) from error
+        raise UsageError(str(error)) from error
 
 
 def _warn(plan: ChangePlan, wanted: Definitions) -> list[Change]:

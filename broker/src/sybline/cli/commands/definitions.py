@@ -4,9 +4,9 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from sybline.cli.admin_command import add_action, ask_first
-from sybline.cli.connection_arguments import NoCredentials
-from sybline.cli.parsers import add_group
+from sybline.cli.arguments import add_group
+from sybline.cli.connection import UsageError
+from sybline.cli.runner import add_action, add_confirmation
 from sybline.util.text import trim_path
 
 _MODULE: Final = "sybline.cli.commands.definition_commands"
@@ -46,7 +46,7 @@ def add_to(commands: Any) -> None:
         )
         parser.set_defaults(prepare=_read)
         if name == "apply":
-            ask_first(parser, "Apply the file with these deletions?")
+            add_confirmation(parser, "Apply the file with these deletions?")
 
 
 def _read(arguments: Any) -> None:
@@ -61,7 +61,7 @@ def _read(arguments: Any) -> None:
         arguments.wanted = parse_text(where, raw, lambda name: read_password_file(path.parent / name))
         check_not_empty(where, arguments.wanted)
     except BadDefinitions as error:
-        raise NoCredentials(str(error)) from error
+        raise UsageError(str(error)) from error
     arguments.confirmed = set()  # the deletions that the user was asked about
     if not arguments.delete:
         arguments.confirm = ""

@@ -11,9 +11,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import find_local_host
-from sybline.cli.argument_values import seconds
-from sybline.cli.parsers import add_command
-from sybline.cli.settings_arguments import add_settings_arguments, load
+from sybline.cli.arguments import add_command, add_settings_arguments, load_settings_or_report, seconds
 
 if TYPE_CHECKING:  # parsing `--help` needs none of it
     from sybline.config.settings import Settings
@@ -51,7 +49,7 @@ def add_to(commands: Any) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Probe the member and return the exit status."""
     arguments.set.insert(0, ("development", "true"))  # so that settings without secrets are accepted
-    loaded = load(arguments)
+    loaded = load_settings_or_report(arguments)
     if loaded is None:
         return UNHEALTHY_STATUS
     reason = _probe(loaded.settings, arguments.timeout)

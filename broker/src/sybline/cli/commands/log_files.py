@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from sybline.cli.parsers import add_command, add_group
+from sybline.cli.arguments import add_command, add_group
 from sybline.util.text import trim_path
 
 if TYPE_CHECKING:

@@ -4,16 +4,16 @@ import argparse
 import os
 from typing import Any, Final
 
-from sybline.cli.client_command import add_client_arguments, run_client
-from sybline.cli.connection_arguments import (
-    NoCredentials,
+from sybline.cli.arguments import add_command
+from sybline.cli.connection import (
+    UsageError,
     add_profile_argument,
-    load_kept_login,
     load_new_login,
+    load_saved_login,
     name_profile,
 )
-from sybline.cli.parsers import add_command
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
+from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 
 _TIMEOUT_S: Final = 30.0
@@ -50,15 +50,15 @@ def run_login(arguments: argparse.Namespace) -> int:
 
 
 def _log_in(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.member_client import open_kept_session
-    from sybline.cli.stopping import run_until_stopped
-    from sybline.cli.tables import show_span
+    from sybline.cli.member_client import open_saved_session
+    from sybline.cli.output import format_duration
+    from sybline.cli.signals import run_until_stopped
 
-    token, ends_in_ms = run_until_stopped(open_kept_session(access, timeout_s=arguments.timeout))
+    token, ends_in_ms = run_until_stopped(open_saved_session(access, timeout_s=arguments.timeout))
     files = {name: path and path.absolute() for name in ("ca", "cert", "key") if (path := getattr(arguments, name))}
     profile = Profile(arguments.profile, access.addresses, access.user, token, **files)
     write_profile(profile, os.environ)
-    print(f"{profile.user} is logged in at {', '.join(profile.servers)} for {show_span(round(ends_in_ms, -3))}")
+    print(f"{profile.user} is logged in at {', '.join(profile.servers)} for {format_duration(round(ends_in_ms, -3))}")
     return 0
 
 
@@ -74,17 +74,17 @@ def _forget(arguments: argparse.Namespace) -> Access:
     name = name_profile(arguments)
     profile = read_profile(name, os.environ)
     if profile is None:
-        raise NoCredentials(f"there is no login {name}")
+        raise UsageError(f"there is no login {name}")
     remove_profile(name, os.environ)
-    return load_kept_login(profile)
+    return load_saved_login(profile)
 
 
 def _log_out(access: Access) -> int:
-    from sybline.cli.member_client import CommandFailed, end_kept_session
-    from sybline.cli.stopping import run_until_stopped
+    from sybline.cli.member_client import CommandFailed, end_saved_session
+    from sybline.cli.signals import run_until_stopped
 
     try:
-        run_until_stopped(end_kept_session(access, timeout_s=_LOG_OUT_S))
+        run_until_stopped(end_saved_session(access, timeout_s=_LOG_OUT_S))
     except CommandFailed as error:
         raise CommandFailed(f"the saved login is deleted, and its session will expire: {error}") from error
     print(f"{access.user} is logged out")

@@ -16,13 +16,13 @@ from sybline.cli.commands.member_tables import (
     describe_change,
     describe_forced_removal,
     describe_member,
+    format_membership,
+    format_status,
+    format_verdict,
     role_of,
-    show_membership,
-    show_status,
-    show_verdict,
 )
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
-from sybline.cli.results import Shown, show_result
+from sybline.cli.output import CommandResult, show_result
 from sybline.client.access import Access
 from sybline.v1 import admin_pb2 as admin
 
@@ -112,24 +112,24 @@ class _Command:
 
 
 # --- queries ---
-async def _list(session: _Command) -> Shown:
+async def _list(session: _Command) -> CommandResult:
     view = await session.membership(own_view=session.arguments.own_view)
-    return Shown(view, show_membership(view))
+    return CommandResult(view, format_membership(view))
 
 
-async def _status(session: _Command) -> Shown:
+async def _status(session: _Command) -> CommandResult:
     status = await session.client.call("MemberStatus", admin.MemberStatusRequest())
-    return Shown(status, show_status(status))
+    return CommandResult(status, format_status(status))
 
 
-async def _may_stop(session: _Command) -> Shown:
+async def _may_stop(session: _Command) -> CommandResult:
     member = session.arguments.id
     verdict = await session.client.call("MayStop", admin.MayStopRequest(id=member))
-    return Shown(verdict, show_verdict(verdict), 0 if verdict.allowed else 1)
+    return CommandResult(verdict, format_verdict(verdict), 0 if verdict.allowed else 1)
 
 
 # --- changes ---
-async def _add(session: _Command) -> Shown:
+async def _add(session: _Command) -> CommandResult:
     """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
     arguments = session.arguments
     await _wait_for_listener(session, arguments.address)
@@ -219,7 +219,7 @@ async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configu
     return response.configuration, "a voter"
 
 
-async def _promote(session: _Command) -> Shown:
+async def _promote(session: _Command) -> CommandResult:
     member = session.arguments.id
     request = admin.PromoteMemberRequest(id=member, expected_version=await session.expected_version())
 
@@ -231,7 +231,7 @@ async def _promote(session: _Command) -> Shown:
     return _show_change(configuration, member)
 
 
-async def _remove(session: _Command) -> Shown:
+async def _remove(session: _Command) -> CommandResult:
     arguments = session.arguments
     request = admin.RemoveMemberRequest(
         id=arguments.id, force=arguments.force, expected_version=await session.expected_version()
@@ -240,7 +240,7 @@ async def _remove(session: _Command) -> Shown:
     return _show_change(configuration, arguments.id)
 
 
-async def _update(session: _Command) -> Shown:
+async def _update(session: _Command) -> CommandResult:
     arguments = session.arguments
     request = admin.UpdateMemberRequest(
         id=arguments.id, address=arguments.address, expected_version=await session.expected_version()
@@ -254,7 +254,7 @@ async def _update(session: _Command) -> Shown:
     return _show_change(configuration, arguments.id)
 
 
-async def _transfer_leadership(session: _Command) -> Shown:
+async def _transfer_leadership(session: _Command) -> CommandResult:
     target = session.arguments.id
     before = (await session.membership()).leader
     try:
@@ -265,10 +265,10 @@ async def _transfer_leadership(session: _Command) -> Shown:
         response = admin.TransferLeadershipResponse(leader=(await session.membership()).leader)
         if response.leader == before or target not in (0, response.leader):
             raise
-    return Shown(response, f"member {response.leader} is the leader")
+    return CommandResult(response, f"member {response.leader} is the leader")
 
 
-_COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, Shown]]]] = {
+_COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, CommandResult]]]] = {
     "list": _list,
     "status": _status,
     "may-stop": _may_stop,
@@ -281,8 +281,8 @@ _COMMANDS: Final[dict[str, Callable[[_Command], Coroutine[None, None, Shown]]]] 
 
 
 # --- helpers ---
-def _show_change(configuration: admin.Configuration, member: int) -> Shown:
-    return Shown(configuration, describe_change(configuration, _with_id(configuration, member), member))
+def _show_change(configuration: admin.Configuration, member: int) -> CommandResult:
+    return CommandResult(configuration, describe_change(configuration, _with_id(configuration, member), member))
 
 
 def _with_id(configuration: admin.Configuration, member: int) -> admin.Member | None:

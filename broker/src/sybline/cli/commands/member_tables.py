@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from sybline.cli.tables import show_bytes, show_span, show_table
+from sybline.cli.output import format_bytes, format_duration, format_table
 from sybline.v1 import admin_pb2 as admin
 
 _ROLES: Final = {
@@ -23,11 +23,11 @@ def role_of(member: admin.Member) -> str:
     return _ROLES[member.role]
 
 
-def show_membership(view: admin.Membership) -> str:
+def format_membership(view: admin.Membership) -> str:
     """Return the table of `list`."""
     rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE")]
     rows += [_row(view, each) for each in view.members]
-    return "\n".join([_headline(view), *show_table(rows)])
+    return "\n".join([_headline(view), *format_table(rows)])
 
 
 def _headline(view: admin.Membership) -> str:
@@ -69,7 +69,7 @@ def state_of(view: admin.Membership, each: admin.MemberView) -> str:
     return "Follower" if each.caught_up else "Catching up"
 
 
-def show_status(status: admin.MemberStatusResponse) -> str:
+def format_status(status: admin.MemberStatusResponse) -> str:
     """Return the lines of `status`."""
     member = status.member
     role = "removed from the cluster" if status.removed else role_of(member)
@@ -92,16 +92,16 @@ def show_status(status: admin.MemberStatusResponse) -> str:
         ("term", f"{status.term}, {f'leader {status.leader}' if status.leader else 'no leader'}"),
         (
             "log",
-            f"entries {status.first_index:,} to {status.last_index:,}, {show_bytes(status.log_bytes)}, "
-            f"of these {show_bytes(status.log_live_bytes)} queued messages",
+            f"entries {status.first_index:,} to {status.last_index:,}, {format_bytes(status.log_bytes)}, "
+            f"of these {format_bytes(status.log_live_bytes)} queued messages",
         ),
         ("committed", f"{status.commit_index:,}"),
         ("applied", f"{status.applied_index:,}"),
-        ("disk", f"{show_bytes(status.disk_free_bytes)} free"),
+        ("disk", f"{format_bytes(status.disk_free_bytes)} free"),
         ("alarms", ", ".join(status.short_of) or "none"),
         ("certificates", "; ".join(map(_show_certificate, status.certificates)) or "none, TLS is off"),
     ]
-    return "\n".join(show_table(rows))
+    return "\n".join(format_table(rows))
 
 
 def _show_settings(status: admin.MemberStatusResponse) -> str:
@@ -112,7 +112,7 @@ def _show_settings(status: admin.MemberStatusResponse) -> str:
 
 
 def _show_certificate(certificate: admin.MemberCertificate) -> str:
-    expiry = f"expires in {show_span(certificate.ends_in_ms)}" if certificate.ends_in_ms else "has expired"
+    expiry = f"expires in {format_duration(certificate.ends_in_ms)}" if certificate.ends_in_ms else "has expired"
     return f"for {certificate.usage} {expiry}{', renew it' if certificate.ends_soon else ''}"
 
 
@@ -120,14 +120,14 @@ def _show_uid(uid: int) -> str:
     return f"{uid:016x}" if uid else "not formed yet"
 
 
-def show_verdict(verdict: admin.MayStopResponse) -> str:
+def format_verdict(verdict: admin.MayStopResponse) -> str:
     """Return the lines of `may-stop`."""
     answer = "yes" if verdict.allowed else "no"
     line = f"{answer}: {verdict.text}"
     if verdict.evidence.hand_over_to:
         line += f"\n  sybline members transfer-leadership {verdict.evidence.hand_over_to}"
     if not verdict.allowed and verdict.evidence.membership.members:
-        line += "\n" + show_membership(verdict.evidence.membership)
+        line += "\n" + format_membership(verdict.evidence.membership)
     return line
 
 

@@ -4,10 +4,9 @@ import argparse
 import sys
 from typing import Any, Final
 
-from sybline.cli.argument_values import whole_number
-from sybline.cli.client_command import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
-from sybline.cli.parsers import add_command, add_group
-from sybline.cli.results import add_output_arguments, describe_stop
+from sybline.cli.arguments import add_command, add_group, whole_number
+from sybline.cli.output import add_output_arguments, describe_stop
+from sybline.cli.runner import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
 from sybline.client.access import Access
 
 _WAIT_S: Final = 30.0
@@ -103,7 +102,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _run(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.commands.member_commands import explain_forced_removal, run_command
-    from sybline.cli.stopping import run_until_stopped
+    from sybline.cli.signals import run_until_stopped
 
     if arguments.action == "remove" and arguments.force and not arguments.yes:
         print(run_until_stopped(explain_forced_removal(arguments, access)), file=sys.stderr)

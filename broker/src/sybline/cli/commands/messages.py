@@ -4,9 +4,8 @@ import argparse
 import os
 from typing import Any, Final
 
-from sybline.cli.argument_values import whole_number
-from sybline.cli.client_command import add_client_arguments, run_client
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command, whole_number
+from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 
 _TIMEOUT_S: Final = 60.0
@@ -81,6 +80,6 @@ def _add_command(commands: Any, name: str, text: str, examples: str) -> Any:
 def _run(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.commands.consuming import consume
     from sybline.cli.commands.publishing import publish
-    from sybline.cli.stopping import run_until_stopped
+    from sybline.cli.signals import run_until_stopped
 
     return run_until_stopped((publish if arguments.action == "publish" else consume)(arguments, access))

@@ -15,9 +15,9 @@ from typing import Final
 
 import grpc
 
-from sybline.cli.lines import read_lines
 from sybline.cli.member_client import PAUSE_S, RESTART_S, CallFailed, CommandFailed, SessionKeeper
-from sybline.cli.stopping import finish
+from sybline.cli.signals import finish
+from sybline.cli.stdio import read_lines
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.connection import NO_SESSION

@@ -7,10 +7,9 @@ from shlex import quote
 from typing import Final
 
 from sybline.cli.commands.queue_status import consumer_lines, status_rows
-from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.results import Shown
-from sybline.cli.tables import show_bytes, show_span, show_table, show_text
+from sybline.cli.output import CommandResult, format_bytes, format_duration, format_table, format_text
 from sybline.client.listing import list_all
 from sybline.queue_options import FIELDS, QueueOptions
 from sybline.util.text import escape_controls
@@ -21,7 +20,7 @@ _BODY_CHARACTERS = 60
 _NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
 
 
-async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
+async def list_queues(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return all queues."""
     found = await list_all(
         client.call, "Queues.ListQueues", pb.ListQueuesRequest(prefix=arguments.prefix), pb.ListQueuesResponse()
@@ -35,21 +34,21 @@ async def list_queues(client: MemberClient, arguments: Namespace) -> Shown:
                 f"{counts.ready:,}",
                 f"{counts.leased:,}",
                 f"{counts.waiting + counts.delayed:,}",
-                show_bytes(counts.bytes),
-                show_span(counts.oldest_ms) if counts.oldest_ms else "-",
+                format_bytes(counts.bytes),
+                format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
                 str(counts.consumers),
             )
         )
-    return Shown(found, "\n".join(show_table(rows)) if found.queues else "no queues")
+    return CommandResult(found, "\n".join(format_table(rows)) if found.queues else "no queues")
 
 
-async def show(client: MemberClient, arguments: Namespace) -> Shown:
+async def show(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return one queue."""
     response = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
-    return Shown(response.queue, _describe(response.queue))
+    return CommandResult(response.queue, _describe(response.queue))
 
 
-async def create(client: MemberClient, arguments: Namespace) -> Shown:
+async def create(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a queue. A limit without a flag has the cluster's default, or stays as the existing queue has it."""
     options, defaults = _read_options(arguments), None
     if options.specified():  # members of release 0.2.0 do not fill in the other limits themselves
@@ -61,17 +60,17 @@ async def create(client: MemberClient, arguments: Namespace) -> Shown:
         dead_letters=arguments.dead_letters,
         **options.to_request(defaults),
     )
-    response = await client.call_until_known("Queues.CreateQueue", request)
-    return Shown(response.queue, _describe(response.queue))
+    response = await client.call_with_retries("Queues.CreateQueue", request)
+    return CommandResult(response.queue, _describe(response.queue))
 
 
-async def set_limits(client: MemberClient, arguments: Namespace) -> Shown:
+async def set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Change the limits that have a flag. UpdateQueue replaces all of them, so the others are read first."""
     queue = await _get_queue(client, arguments.name)
     options = _read_options(arguments).with_defaults(QueueOptions.from_limits(queue.limits))
     request = pb.UpdateQueueRequest(name=arguments.name, limits=options.to_limits())
-    response = await client.call_until_known("Queues.UpdateQueue", request)
-    return Shown(response.queue, _describe(response.queue))
+    response = await client.call_with_retries("Queues.UpdateQueue", request)
+    return CommandResult(response.queue, _describe(response.queue))
 
 
 def _read_options(arguments: Namespace) -> QueueOptions:
@@ -93,28 +92,30 @@ async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
     return f"Messages in the queue: {held:,}, of which {counts.leased:,} are leased. "
 
 
-async def delete(client: MemberClient, arguments: Namespace) -> Shown:
+async def delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a queue."""
-    response = await client.call_until_known("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
-    return Shown(response, f"queue {arguments.name} is deleted")
+    response = await client.call_with_retries("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
+    return CommandResult(response, f"queue {arguments.name} is deleted")
 
 
-async def bind(client: MemberClient, arguments: Namespace) -> Shown:
+async def bind(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Bind a queue to a routing key."""
     request = pb.BindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
-    response = await client.call_until_known("Queues.BindQueue", request)
-    return Shown(response, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
+    response = await client.call_with_retries("Queues.BindQueue", request)
+    return CommandResult(response, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
 
 
-async def unbind(client: MemberClient, arguments: Namespace) -> Shown:
+async def unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Unbind a queue from a routing key."""
     request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
-    response = await client.call_until_known("Queues.UnbindQueue", request)
-    return Shown(response, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}")
+    response = await client.call_with_retries("Queues.UnbindQueue", request)
+    return CommandResult(
+        response, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}"
+    )
 
 
 # --- messages ---
-async def peek(client: MemberClient, arguments: Namespace) -> Shown:
+async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the next messages of a queue."""
     request = pb.PeekMessagesRequest(
         name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
@@ -126,30 +127,37 @@ async def peek(client: MemberClient, arguments: Namespace) -> Shown:
         reason = f"{each.dead_letter.reason} in {each.dead_letter.queue}" if each.HasField("dead_letter") else "-"
         failed = each.dead_letter.failures or each.failures
         rows.append(
-            (str(each.id), state, show_span(each.age_ms), str(failed), reason, show_text(each.body, _BODY_CHARACTERS))
+            (
+                str(each.id),
+                state,
+                format_duration(each.age_ms),
+                str(failed),
+                reason,
+                format_text(each.body, _BODY_CHARACTERS),
+            )
         )
-    lines = show_table(rows) if response.messages else ["no messages"]
+    lines = format_table(rows) if response.messages else ["no messages"]
     if response.next:
         session = f" --session {arguments.session}" if arguments.session else ""
         lines.append(f"more: sybline queues peek {quote(arguments.name)}{session} --after {response.next}")
-    return Shown(response, "\n".join(lines))
+    return CommandResult(response, "\n".join(lines))
 
 
-async def purge(client: MemberClient, arguments: Namespace) -> Shown:
+async def purge(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete messages."""
     request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
     response = await client.call("Queues.PurgeQueue", request)
-    return Shown(response, f"{response.purged:,} messages deleted")
+    return CommandResult(response, f"{response.purged:,} messages deleted")
 
 
-async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
+async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Move dead letters back in several calls. The name may be that of the queue or of its dead-letter queue.
 
     At most as many are moved as were ready at the start, even with a larger `--count`. Otherwise a consumer that
     rejects them all would keep this loop running.
     """
     if arguments.id and (arguments.count or arguments.reason):
-        raise NoCredentials("--id names the messages, so --count and --reason cannot be used with it")
+        raise UsageError("--id names the messages, so --count and --reason cannot be used with it")
     queue = await _get_queue(client, arguments.name)
     if queue.dead_letter_queue:
         queue = await _get_queue(client, queue.dead_letter_queue)
@@ -167,11 +175,11 @@ async def redrive(client: MemberClient, arguments: Namespace) -> Shown:
         request.count = max(0, request.count - moved)
         if not moved or not request.count or arguments.id:
             break
-    return Shown(done, f"{done.moved:,} messages moved out of {request.name}")
+    return CommandResult(done, f"{done.moved:,} messages moved out of {request.name}")
 
 
 # --- access ---
-async def allow(client: MemberClient, arguments: Namespace) -> Shown:
+async def allow(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Add users to the access list of a queue."""
     if not (arguments.publish or arguments.consume or arguments.anyone):
         raise CommandFailed("no user is named: pass --publish, --consume or --anyone")
@@ -194,7 +202,7 @@ async def allow(client: MemberClient, arguments: Namespace) -> Shown:
     return shown
 
 
-async def disallow(client: MemberClient, arguments: Namespace) -> Shown:
+async def disallow(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("no user is named: pass --publish or --consume")
@@ -221,16 +229,18 @@ async def _get_queue(client: MemberClient, name: str) -> pb.Queue:
     return queue
 
 
-async def _set_access(client: MemberClient, name: str, producers: Iterable[str], consumers: Iterable[str]) -> Shown:
+async def _set_access(
+    client: MemberClient, name: str, producers: Iterable[str], consumers: Iterable[str]
+) -> CommandResult:
     access = pb.QueueAccess(producers=dict.fromkeys(producers), consumers=dict.fromkeys(consumers))
-    await client.call_until_known("Queues.SetQueueAccess", pb.SetQueueAccessRequest(name=name, access=access))
-    return Shown(access, _describe_access(access))
+    await client.call_with_retries("Queues.SetQueueAccess", pb.SetQueueAccessRequest(name=name, access=access))
+    return CommandResult(access, _describe_access(access))
 
 
 # --- texts ---
 def _describe_limits(queue: pb.Queue) -> str:
     values = ((each.unit, getattr(queue.limits, each.key)) for each in FIELDS)
-    return ", ".join(show_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
+    return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
 
 
 def _describe(queue: pb.Queue) -> str:
@@ -247,11 +257,11 @@ def _describe(queue: pb.Queue) -> str:
     if counts.delayed or counts.waiting:
         rows.append(("waiting", f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"))
     if counts.oldest_ms:
-        rows.append(("oldest", show_span(counts.oldest_ms)))
+        rows.append(("oldest", format_duration(counts.oldest_ms)))
     rows.append(("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"))
     rows += [(f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())]
     rows += [(f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())]
-    return "\n".join([*show_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
+    return "\n".join([*format_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
 
 
 def _describe_failures(queue: pb.Queue) -> str:

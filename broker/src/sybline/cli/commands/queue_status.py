@@ -1,6 +1,6 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
-from sybline.cli.tables import show_span, show_table
+from sybline.cli.output import format_duration, format_table
 from sybline.console.troubles import count_rejected, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
@@ -11,9 +11,9 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
     """Return the rows, as label and value, about unacked messages, rejected publishes and trouble."""
     counts, rows = queue.counts, []
     if counts.oldest_unacked_ms:
-        rows.append(("oldest unacked", show_span(counts.oldest_unacked_ms)))
+        rows.append(("oldest unacked", format_duration(counts.oldest_unacked_ms)))
     if rejected := count_rejected(queue):
-        last = f", the last {show_span(counts.last_rejected_ms_ago)} ago" if counts.last_rejected_ms_ago else ""
+        last = f", the last {format_duration(counts.last_rejected_ms_ago)} ago" if counts.last_rejected_ms_ago else ""
         rows.append(("rejected publishes", f"{rejected:,} for lack of room{last}"))
     return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_troubles(queue)]
 
@@ -28,10 +28,10 @@ def consumer_lines(queue: pb.Queue) -> list[str]:
             _KINDS.get(each.kind, "-"),
             f"{each.prefetch:,}" if each.kind else "-",
             f"{each.unacked:,}",
-            show_span(each.oldest_unacked_ms) if each.unacked else "-",
+            format_duration(each.oldest_unacked_ms) if each.unacked else "-",
             each.session,
         )
         for each in queue.consumers
     ]
     columns = ("CONSUMER", "ADDRESS", "MEMBER", "KIND", "PREFETCH", "UNACKED", "OLDEST", "SESSION")
-    return ["", *show_table([columns, *rows])] if rows else []
+    return ["", *format_table([columns, *rows])] if rows else []

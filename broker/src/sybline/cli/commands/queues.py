@@ -2,9 +2,8 @@
 
 from typing import Any, Final
 
-from sybline.cli.admin_command import add_action, ask_first
-from sybline.cli.argument_values import whole_number
-from sybline.cli.parsers import add_group
+from sybline.cli.arguments import add_group, whole_number
+from sybline.cli.runner import add_action, add_confirmation
 from sybline.queue_options import FIELDS
 
 _MODULE: Final = "sybline.cli.commands.queue_commands"
@@ -43,7 +42,7 @@ def add_to(commands: Any) -> None:
     parser = _add_queue(actions, "set-limits", "change the limits of a queue; its messages are kept")
     _add_limits(parser, default="unchanged")
     parser = _add_queue(actions, "delete", "delete a queue with all its messages")
-    ask_first(parser, "Delete queue {name} with all its messages?")
+    add_confirmation(parser, "Delete queue {name} with all its messages?")
     for name, text in (("bind", "bind a queue to a routing key"), ("unbind", "remove a binding")):
         _add_queue(actions, name, text).add_argument("routing_key", metavar="KEY")
     _add_messages(actions)
@@ -73,7 +72,7 @@ def _add_messages(actions: Any) -> None:
         help="only the message with this ID, as shown by peek; repeatable",
     )
     parser.add_argument("--leased", action="store_true", help="also delete unacked messages")
-    ask_first(parser, "Delete messages of queue {name}?")
+    add_confirmation(parser, "Delete messages of queue {name}?")
     parser = _add_queue(actions, "redrive", "move dead letters back to their source queue")
     parser.add_argument(
         "--id",

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from sybline.cli.client_command import WRONG_ARGUMENTS_STATUS
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command
+from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.util.text import trim_path
 
 if TYPE_CHECKING:  # `--help` needs none of these

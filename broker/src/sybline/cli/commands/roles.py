@@ -3,9 +3,8 @@
 import argparse
 from typing import Any, Final
 
-from sybline.cli.admin_command import add_action, ask_first
-from sybline.cli.argument_values import parse_text
-from sybline.cli.parsers import add_group
+from sybline.cli.arguments import add_group, parse_text
+from sybline.cli.runner import add_action, add_confirmation
 
 _MODULE: Final = "sybline.cli.commands.account_commands"
 _ROLE_EXAMPLES: Final = """\
@@ -50,7 +49,7 @@ def add_to(commands: Any) -> None:
     parser = add_action(actions, _MODULE, "end-sessions", "end the sessions of a user", name="end")
     parser.add_argument("name", metavar="USER")
     parser.add_argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it")
-    ask_first(parser, "End sessions of user {name}?")
+    add_confirmation(parser, "End sessions of user {name}?")
     add_action(commands, _MODULE, "whoami", "show the current user, its roles and its permissions")
 
 

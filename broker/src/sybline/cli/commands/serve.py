@@ -10,8 +10,7 @@ import sys
 import threading
 from typing import Any
 
-from sybline.cli.parsers import add_command
-from sybline.cli.settings_arguments import WRONG_SETTINGS_STATUS, add_settings_arguments, load
+from sybline.cli.arguments import WRONG_SETTINGS_STATUS, add_command, add_settings_arguments, load_settings_or_report
 
 _EXAMPLES = """\
 examples:
@@ -47,11 +46,11 @@ def run(arguments: argparse.Namespace) -> int:
     """Run the member and return the exit status."""
     # The loop replaces this handler later. Without one, the first process of a container does not get the signal.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(128 + signal.SIGTERM))
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # `load` below reads the files anyway
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # loading the settings reads the files anyway
     gc.disable()  # it would take a tenth of the start and find nothing; `app` turns it on again
     if arguments.stop_with_stdin:
         threading.Thread(target=_stop_with_stdin, name="stdin", daemon=True).start()
-    loaded = load(arguments)
+    loaded = load_settings_or_report(arguments)
     if loaded is None:
         return WRONG_SETTINGS_STATUS
 

@@ -5,10 +5,9 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from sybline.cli.connection_arguments import NoCredentials
+from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
-from sybline.cli.results import Shown
-from sybline.cli.tables import show_table
+from sybline.cli.output import CommandResult, format_table
 from sybline.v1 import admin_pb2 as pb
 
 _SOURCES: Final = {
@@ -18,26 +17,26 @@ _SOURCES: Final = {
 }
 
 
-async def list_settings(client: MemberClient, _: Namespace) -> Shown:
+async def list_settings(client: MemberClient, _: Namespace) -> CommandResult:
     """Return all settings of the cluster."""
     response = await client.call("ListSettings", pb.ListSettingsRequest())
-    return Shown(response, _show(response.settings))
+    return CommandResult(response, _show(response.settings))
 
 
-async def set_settings(client: MemberClient, arguments: Namespace) -> Shown:
+async def set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Override settings on all members."""
     for name, count in Counter(name for name, _ in arguments.value).items():
         if count > 1:
-            raise NoCredentials(f"{name} is given twice")
+            raise UsageError(f"{name} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
-    response = await client.call_until_known("UpdateSettings", request)
-    return Shown(response, _show(response.settings))
+    response = await client.call_with_retries("UpdateSettings", request)
+    return CommandResult(response, _show(response.settings))
 
 
-async def reset_settings(client: MemberClient, arguments: Namespace) -> Shown:
+async def reset_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Remove overrides."""
-    response = await client.call_until_known("UpdateSettings", pb.UpdateSettingsRequest(reset=arguments.name))
-    return Shown(response, _show(response.settings))
+    response = await client.call_with_retries("UpdateSettings", pb.UpdateSettingsRequest(reset=arguments.name))
+    return CommandResult(response, _show(response.settings))
 
 
 def _show(settings: Iterable[pb.Setting]) -> str:
@@ -51,7 +50,7 @@ def _show(settings: Iterable[pb.Setting]) -> str:
         )
         for each in settings
     ]
-    return "\n".join(show_table(rows))
+    return "\n".join(format_table(rows))
 
 
 COMMANDS: Final = {"list": list_settings, "set": set_settings, "reset": reset_settings}

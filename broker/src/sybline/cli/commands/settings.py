@@ -3,9 +3,8 @@
 import argparse
 from typing import Any, Final
 
-from sybline.cli.admin_command import add_action
-from sybline.cli.argument_values import parse_text
-from sybline.cli.parsers import add_group
+from sybline.cli.arguments import add_group, parse_text
+from sybline.cli.runner import add_action
 from sybline.util.text import trim
 
 _MODULE: Final = "sybline.cli.commands.setting_commands"

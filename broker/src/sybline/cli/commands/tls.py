@@ -7,8 +7,7 @@ import sys
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.argument_values import whole_number
-from sybline.cli.parsers import add_command, add_group
+from sybline.cli.arguments import add_command, add_group, whole_number
 from sybline.util.text import trim, trim_path
 
 DAYS_MAX: Final = 3650

@@ -4,9 +4,9 @@ import argparse
 import sys
 from typing import Any, Final
 
-from sybline.cli.admin_command import add_action, ask_first
-from sybline.cli.connection_arguments import NoCredentials, ask_password, load_secret
-from sybline.cli.parsers import add_group
+from sybline.cli.arguments import add_group
+from sybline.cli.connection import UsageError, ask_password, load_secret
+from sybline.cli.runner import add_action, add_confirmation
 from sybline.util.text import trim_path
 
 _MODULE: Final = "sybline.cli.commands.account_commands"
@@ -43,10 +43,10 @@ def add_to(commands: Any) -> None:
     parser.add_argument("--role", action="append", default=[], help="role to assign; repeatable")
     _add_permissions(parser)
     _add_permissions(_add_user(actions, "allow", "grant a user permission to publish or consume"))
-    ask_first(_add_user(actions, "remove", "delete a user and end its sessions"), "Delete user {name}?")
+    add_confirmation(_add_user(actions, "remove", "delete a user and end its sessions"), "Delete user {name}?")
     for name, text in (("assign", "assign a role to a user"), ("unassign", "remove a role from a user")):
         _add_user(actions, name, text).add_argument("role", metavar="ROLE")
-    ask_first(_add_user(actions, "disable", "disable a user and end its sessions"), "Disable user {name}?")
+    add_confirmation(_add_user(actions, "disable", "disable a user and end its sessions"), "Disable user {name}?")
     _add_user(actions, "enable", "enable a disabled user")
     parser = _add_user(actions, "may", "check whether a user has a permission")
     parser.add_argument("what", metavar="ACTION", help="an action of a role, such as SubmitMessage or GetMessages")
@@ -92,7 +92,7 @@ def _read_new_password(arguments: argparse.Namespace) -> None:
     """Take the new password from its file, or from the terminal.
 
     Raises:
-        NoCredentials: there is neither.
+        UsageError: there is neither.
     """
     path = arguments.new_password_file
     arguments.new_password = _ask_twice(arguments.name) if path is None else load_secret(path)
@@ -100,8 +100,8 @@ def _read_new_password(arguments: argparse.Namespace) -> None:
 
 def _ask_twice(name: str) -> str:
     if not sys.stdin or not sys.stdin.isatty():
-        raise NoCredentials(f"no new password for {name}: give --new-password-file")
+        raise UsageError(f"no new password for {name}: give --new-password-file")
     new = ask_password(f"new password of {name}: ")
     if ask_password("repeat the password: ") != new:
-        raise NoCredentials("the passwords do not match; nothing was done")
+        raise UsageError("the passwords do not match; nothing was done")
     return new

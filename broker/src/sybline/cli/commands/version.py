@@ -6,7 +6,7 @@ from importlib.metadata import PackageNotFoundError
 from importlib.metadata import version as version_of
 from typing import Any
 
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command
 
 _SHOWN = ("grpcio", "protobuf", "pysyncobj")
 

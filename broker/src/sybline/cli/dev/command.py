@@ -5,8 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from sybline import limits
-from sybline.cli.argument_values import whole_number
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command, whole_number
 from sybline.util.text import trim_path
 
 MEMBERS_MAX = 7

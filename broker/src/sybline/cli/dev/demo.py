@@ -27,7 +27,7 @@ class DemoFailed(Exception):
     """The demo failed; the text says why."""
 
 
-class DemoRefused(DemoFailed):
+class DemoRejected(DemoFailed):
     """The demo ended before any member was stopped, for example because the password was changed."""
 
 
@@ -35,7 +35,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
     """Run the demo.
 
     Raises:
-        DemoRefused: the cluster does not let the demo begin.
+        DemoRejected: the cluster does not let the demo begin.
         DemoFailed: a step took too long, or a message was missing.
         MemberEnded: a member ended that the demo had not killed.
     """
@@ -48,7 +48,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
         try:
             leader, bodies = await demo.begin(username)
         except BrokerError as error:
-            raise DemoRefused(f"the cluster refused it: {error}") from error
+            raise DemoRejected(f"the cluster refused it: {error}") from error
         await demo.lose_leader(leader, bodies)
     except BrokerError as error:
         raise DemoFailed(f"the demo failed: {error}") from error
@@ -109,12 +109,12 @@ class _Demo:
         """Return the leader. Members that were not started here may all be away, so they keep the demo from beginning.
 
         Raises:
-            DemoRefused: there are some.
+            DemoRejected: there are some.
         """
         response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
         members = {member.id for member in response.membership.configuration.members}
         if others := members - self._fleet.members.keys():
-            raise DemoRefused(f"the cluster has members that were not started here: {sorted(others)}")
+            raise DemoRejected(f"the cluster has members that were not started here: {sorted(others)}")
         leader: int = response.membership.leader
         return leader
 

@@ -1,19 +1,23 @@
 """One run of `sybline dev`: start the members, print their addresses, watch them, and stop all of them."""
 
 import asyncio
+import contextlib
+import errno
 import json
 import os
 import signal
 import sys
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sybline.cli.client_command import INTERRUPTED_STATUS
 from sybline.cli.dev.cluster import ADMIN, DevError, DevOptions, plan_cluster, warn_of_login
-from sybline.cli.dev.console import console_beside
-from sybline.cli.dev.demo import DemoFailed, DemoRefused, show
+from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
 from sybline.cli.dev.processes import Fleet, MemberEnded
+from sybline.cli.runner import INTERRUPTED_STATUS
+from sybline.client.access import Access, load_certificates
+from sybline.console.serving import serve
 
 
 def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> int:
@@ -109,7 +113,7 @@ class _Run:
             _print_error(f"{error.filename}: {error.strerror}" if error.filename else str(error))
             return 1
         addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
-        async with console_beside(addresses, self._ca_path(), self._console_port) as console:
+        async with serving_console(addresses, self._ca_path(), self._console_port) as console:
             print(self._as_json_line(console) if self._as_json else self._as_text(console), flush=True)
             await self._fleet.wait_none_left()
         _print_error("no member is left")
@@ -120,7 +124,7 @@ class _Run:
         password = self._password_file.read_text().strip()
         try:
             await show(self._fleet, ADMIN, password, say=self._say)
-        except DemoRefused as error:
+        except DemoRejected as error:
             _print_error(f"no demo: {error}")
 
     def _say(self, line: str) -> None:
@@ -178,3 +182,35 @@ class _Run:
         """Return a program that publishes and consumes on this cluster."""
         trust = f", ca={str(ca)!r}" if ca else ""
         return _PROGRAM.format(address=address, user=ADMIN, password_file=str(self._password_file), trust=trust)
+
+
+# --- the web console ---
+
+_HOST = "localhost"
+_TAKEN = (errno.EADDRINUSE, errno.EACCES)
+
+
+@contextlib.asynccontextmanager
+async def serving_console(addresses: Sequence[str], ca: Path | None, port: int) -> AsyncIterator[str]:
+    """Serve the console for the time of a block, and yield its address. If the port is in use, take any free one."""
+    access = Access(tuple(addresses), "", "", tls=None if ca is None else load_certificates(ca, None))
+    try:
+        serving, url = await _begin(access, port)
+    except OSError as error:
+        if error.errno not in _TAKEN:
+            raise
+        serving, url = await _begin(access, 0)
+    try:
+        yield url
+    finally:
+        serving.cancel()
+        await asyncio.wait({serving})
+
+
+async def _begin(access: Access, port: int) -> tuple[asyncio.Task[None], str]:
+    url = asyncio.get_running_loop().create_future()
+    serving = asyncio.create_task(serve(access, f"{_HOST}:{port}", is_secure=False, say=url.set_result))
+    await asyncio.wait({serving, url}, return_when=asyncio.FIRST_COMPLETED)
+    if serving.done():
+        serving.result()
+    return serving, url.result()

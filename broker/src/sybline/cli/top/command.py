@@ -5,10 +5,9 @@ import os
 import sys
 from typing import Any, Final
 
-from sybline.cli.argument_values import seconds
-from sybline.cli.client_command import INTERRUPTED_STATUS, run_client
-from sybline.cli.connection_arguments import add_connection_arguments
-from sybline.cli.parsers import add_command
+from sybline.cli.arguments import add_command, seconds
+from sybline.cli.connection import add_connection_arguments
+from sybline.cli.runner import INTERRUPTED_STATUS, run_client
 from sybline.client.access import Access
 
 _EVERY_S: Final = 2.0
@@ -46,7 +45,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _show(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.stopping import Stopped, run_until_stopped
+    from sybline.cli.signals import Stopped, run_until_stopped
     from sybline.cli.top.figures import Watcher, print_once
 
     watcher = Watcher(access, arguments.prefix)

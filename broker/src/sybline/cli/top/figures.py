@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from sybline.cli.commands.member_tables import describe_member, role_of, state_of
 from sybline.cli.member_client import CommandFailed, SessionKeeper
-from sybline.cli.tables import show_span, show_table
+from sybline.cli.output import format_duration, format_table
 from sybline.client.access import Access
 from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
@@ -113,7 +113,7 @@ class Watcher:
             f"{counts.leased:,}",
             f"{rates_in[-1]:,.1f}" if rates_in else "-",
             f"{rates_out[-1]:,.1f}" if rates_out else "-",
-            show_span(counts.oldest_ms) if counts.oldest_ms else "-",
+            format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
             "-" if dead is None else f"{dead:,}",
         )
 
@@ -147,4 +147,4 @@ async def print_once(watcher: Watcher) -> None:
     print(figures.headline)
     for columns, rows in ((QUEUE_COLUMNS, figures.queues), (MEMBER_COLUMNS, figures.members)):
         if rows:
-            print("\n" + "\n".join(show_table([columns, *rows])))
+            print("\n" + "\n".join(format_table([columns, *rows])))

@@ -16,7 +16,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from sybline.cli.stopping import finish
+from sybline.cli.signals import finish
 from sybline.cli.top.figures import MEMBER_COLUMNS, QUEUE_COLUMNS, ClusterFigures, Rows, Watcher
 from sybline.client.errors import UnavailableError
 from sybline.util.text import escape_controls

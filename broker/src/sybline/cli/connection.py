@@ -1,15 +1,22 @@
-"""The arguments for the address of a member and the login, for all commands that are clients."""
+"""Finds the address, the certificates and the credentials with which a client command connects.
+
+Arguments and environment variables come first. A command that runs in a member's container or environment takes the
+rest from that member's settings, so `kubectl exec orders-0 -- sybline members list` needs no arguments. Elsewhere it
+uses a saved login.
+"""
 
 import argparse
+import contextlib
 import getpass
 import os
 import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from sybline.addresses import CLIENT_PORT, parse_member_address
-from sybline.cli.argument_values import check_text
-from sybline.cli.own_member import OwnMember, TlsPaths, find_own_member
+from sybline.addresses import CLIENT_PORT, find_local_host, join_address, parse_member_address
+from sybline.cli.arguments import check_text
 from sybline.cli.profiles import (
     DEFAULT_PROFILE,
     PROFILE_VARIABLE,
@@ -21,13 +28,86 @@ from sybline.cli.profiles import (
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.util.text import trim, trim_path
 
+if TYPE_CHECKING:  # installed only with sybline[broker]
+    from sybline.config import Settings
+    from sybline.config.settings import AdminSection
+
+# The operator mounts the file here. Its pods pass the path to `serve` as an argument, which other processes do not see.
+OPERATOR_CONFIG: Final = Path("/etc/sybline/config/sybline.yaml")
+_MEMBER_VARIABLES: Final = ("SYBLINE_", "RAFT_NODE_ID", "SERVER_PORT")  # prefixes
+
+
+@dataclass(frozen=True, slots=True)
+class TlsPaths:
+    """The files that a client needs for TLS to the local member."""
+
+    ca: Path
+    server_certificate: Path
+    cert: Path | None  # the client certificate, if the member requires one
+    key: Path | None
+
+
+@dataclass(frozen=True, slots=True)
+class OwnMember:
+    """The address of a member, and the first administrator's login from its settings."""
+
+    server: str
+    user: str
+    password: str = field(repr=False)  # empty if the settings have no password
+    tls: TlsPaths | None = None
+
+
+def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, str]:
+    """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
+    file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
+    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment):
+        return None, ""
+    try:
+        from sybline.config import ConfigError, load_settings
+    except ModuleNotFoundError:  # without the packages of a member there is none
+        return None, ""
+    try:
+        # A client needs no secrets of the member. In development mode, settings without them are accepted.
+        loaded = load_settings(file, environment, {"development": "true"})
+    except ConfigError as error:
+        return None, error.problems[0]
+    return _describe(loaded.settings), ""
+
+
+def _describe(settings: "Settings") -> OwnMember:
+    from sybline.config.tls_settings import client_files
+
+    tls = None
+    if settings.tls.enabled:
+        files = client_files(settings.tls)
+        pair = (files.certificate, files.key) if settings.tls.client_auth == "required" else (None, None)
+        tls = TlsPaths(files.ca, files.certificate, *pair)
+    return OwnMember(
+        server=join_address(find_local_host(settings.listen.host), settings.listen.grpc_port),
+        user=settings.admin.username,
+        password=_read_password(settings.admin),
+        tls=tls,
+    )
+
+
+def _read_password(admin: "AdminSection") -> str:
+    if admin.generate_password and admin.password_file is not None:
+        from sybline.auth.first_admin import read_password_file
+
+        with contextlib.suppress(OSError):  # then another way to log in is needed
+            return read_password_file(admin.password_file)
+    return admin.password.get_secret_value()
+
+
+# --- arguments and credentials ---
+
 PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - names, not secrets; SYBLINE_… are settings of members
 TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name as well
 _DEFAULT_SERVER: Final = f"localhost:{CLIENT_PORT}"
 _DEFAULT_USER: Final = "sybline"
 
 
-class NoCredentials(Exception):
+class UsageError(Exception):
     """An argument is missing or invalid, such as the password or a file. The text says what to pass."""
 
 
@@ -103,8 +183,8 @@ def load_access(arguments: argparse.Namespace) -> Access:
     """Return addresses and credentials from the arguments, the environment, the local member or a saved login.
 
     Raises:
-        NoCredentials: there is no password or token and no terminal to prompt at, or a file is unusable.
-        BadProfile: the saved login cannot be read.
+        UsageError: there is no password or token and no terminal to prompt at, or a file is unusable.
+        ProfileError: the saved login cannot be read.
     """
     own, problem, profile = _find_defaults(arguments)
     servers = _choose_servers(arguments, own, profile)
@@ -112,7 +192,7 @@ def load_access(arguments: argparse.Namespace) -> Access:
     user = arguments.user or (profile.user if profile else _DEFAULT_USER)
     if token := _load(arguments.token_file, TOKEN_VARIABLE):
         if not (trimmed := trim(token)).isascii() or not trimmed.isprintable():
-            raise NoCredentials(f"{arguments.token_file or TOKEN_VARIABLE}: not a token")
+            raise UsageError(f"{arguments.token_file or TOKEN_VARIABLE}: not a token")
         return Access(servers, user, "", trimmed, tls, uses_proxy=True)
     password = _load(arguments.password_file, PASSWORD_VARIABLE)
     if not password and own and own.password and arguments.user in (None, own.user):
@@ -126,8 +206,8 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
     """Return the access for `sybline login`. Omitted arguments default to those of the login that it replaces.
 
     Raises:
-        NoCredentials: there is no password and no terminal to prompt at, or a file is unusable.
-        BadProfile: the saved login cannot be read.
+        UsageError: there is no password and no terminal to prompt at, or a file is unusable.
+        ProfileError: the saved login cannot be read.
     """
     arguments.profile = name_profile(arguments)
     before = None if arguments.server else read_profile(arguments.profile, os.environ)
@@ -139,11 +219,11 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
     return _with_password(_choose_servers(arguments, None, before), user, password, _load_tls(arguments, None))
 
 
-def load_kept_login(profile: Profile) -> Access:
+def load_saved_login(profile: Profile) -> Access:
     """Return the access of a saved login.
 
     Raises:
-        NoCredentials: a certificate cannot be used.
+        UsageError: a certificate cannot be used.
     """
     return _with_token(profile, profile.servers, _load_tls(profile, None))
 
@@ -152,8 +232,8 @@ def load_servers(arguments: argparse.Namespace) -> Access:
     """Return the addresses and certificates from the arguments, the local member or a saved login.
 
     Raises:
-        NoCredentials: a file cannot be used.
-        BadProfile: the saved login cannot be read.
+        UsageError: a file cannot be used.
+        ProfileError: the saved login cannot be read.
     """
     own, _, profile = _find_defaults(arguments)
     tls = _load_tls(arguments, own.tls if own else None)
@@ -167,14 +247,14 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
     login is used, because the address may belong to another cluster, which must not see the token.
 
     Raises:
-        NoCredentials: the named profile does not exist.
+        UsageError: the named profile does not exist.
     """
     own, problem, profile = None, "", None
     if name := arguments.profile or _named_by_environment():
         profile = read_profile(name, os.environ)
         if profile is None:
             known = ", ".join(list_profiles(os.environ)) or "none"
-            raise NoCredentials(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
+            raise UsageError(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
         own, problem = find_own_member(os.environ)
         profile = None if own or problem else read_profile(DEFAULT_PROFILE, os.environ)
@@ -187,7 +267,7 @@ def name_profile(arguments: argparse.Namespace) -> str:
     """Return the name of the saved login that the arguments and the environment choose.
 
     Raises:
-        NoCredentials: the variable holds no name.
+        UsageError: the variable holds no name.
     """
     return arguments.profile or _named_by_environment() or DEFAULT_PROFILE
 
@@ -197,7 +277,7 @@ def _named_by_environment() -> str:
     try:
         return name and parse_profile_name(name)
     except argparse.ArgumentTypeError as error:
-        raise NoCredentials(f"{PROFILE_VARIABLE}: {error}") from error
+        raise UsageError(f"{PROFILE_VARIABLE}: {error}") from error
 
 
 def _choose_servers(arguments: argparse.Namespace, own: OwnMember | None, profile: Profile | None) -> tuple[str, ...]:
@@ -229,7 +309,7 @@ def load_secret(path: Path) -> str:
     """Return the password in a file, without white space around it.
 
     Raises:
-        NoCredentials: the file cannot be read, or holds none.
+        UsageError: the file cannot be read, or holds none.
     """
     return trim(_load(path, ""))
 
@@ -238,18 +318,18 @@ def _load(path: Path | None, variable: str) -> str:
     """Return the secret in a file or an environment variable, or an empty string if the variable is not set.
 
     Raises:
-        NoCredentials: the file is unreadable or empty, or the secret is not UTF-8.
+        UsageError: the file is unreadable or empty, or the secret is not UTF-8.
     """
     from sybline.tls.files import BadMaterial, read_file
 
     try:
         secret = check_text(os.environ.get(variable, "")) if path is None else read_file(path).decode()
     except BadMaterial as error:
-        raise NoCredentials(str(error)) from error
+        raise UsageError(str(error)) from error
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
-        raise NoCredentials(f"{path or variable}: not UTF-8 text") from error
+        raise UsageError(f"{path or variable}: not UTF-8 text") from error
     if path is not None and not trim(secret):
-        raise NoCredentials(f"{path}: empty")
+        raise UsageError(f"{path}: empty")
     return secret.removesuffix("\n").removesuffix("\r") if trim(secret) else ""
 
 
@@ -264,7 +344,7 @@ def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Cert
     """Return the certificates that the arguments or a saved login name, otherwise those of this machine's member."""
     ca, cert, key = files.ca, files.cert, files.key
     if (cert is None) != (key is None) or (cert is not None and ca is None):
-        raise NoCredentials("--cert and --key belong together, and to --ca")
+        raise UsageError("--cert and --key belong together, and to --ca")
     server_name = _read_server_name(own.server_certificate) if own else ""
     if ca is None:
         if own is None:
@@ -275,7 +355,7 @@ def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Cert
     try:
         return load_certificates(ca, (cert, key) if cert and key else None, server_name=server_name)
     except BadMaterial as error:
-        raise NoCredentials(str(error)) from error
+        raise UsageError(str(error)) from error
 
 
 def _read_server_name(path: Path) -> str:
@@ -289,7 +369,7 @@ def _read_server_name(path: Path) -> str:
     try:
         names = names_of(parse_certificates(read_file(path), path)[0])
     except BadMaterial as error:
-        raise NoCredentials(str(error)) from error
+        raise UsageError(str(error)) from error
     if names is None:
         return ""
     found = [*names.get_values_for_type(DNSName), *map(str, names.get_values_for_type(IPAddress))]
@@ -305,7 +385,7 @@ def _ask(user: str, own: OwnMember | None, problem: str) -> str:
             text += f"; the settings of this machine's member have only that of {own.user}"
         elif not own:
             text += "; or log in first, with `sybline login`"
-        raise NoCredentials(text)
+        raise UsageError(text)
     return ask_password(f"password of {user}: ")
 
 
@@ -313,11 +393,11 @@ def ask_password(prompt: str) -> str:
     """Prompt for a password at the terminal, without echo.
 
     Raises:
-        NoCredentials: none was entered, or it cannot be used.
+        UsageError: none was entered, or it cannot be used.
     """
     try:
         return check_text(getpass.getpass(prompt))
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
-        raise NoCredentials("the password is not UTF-8 text") from error
+        raise UsageError("the password is not UTF-8 text") from error
     except EOFError as error:
-        raise NoCredentials("no password was entered") from error
+        raise UsageError("no password was entered") from error

@@ -1,12 +1,16 @@
-"""The result of a command, as `--output` asks for it, once or again and again with `--watch`."""
+"""Prints the result of a command as a table, JSON or YAML, once or repeatedly with `--watch`.
 
+It imports protobuf and YAML only when needed, because the parsers import this module.
+"""
+
+import base64
 import json
 import sys
 from argparse import Namespace
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from sybline.cli.argument_values import seconds
+from sybline.cli.arguments import seconds
 from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
@@ -20,7 +24,7 @@ _CLEAR: Final = "\x1b[H\x1b[2J"  # ANSI: move the cursor home and clear the scre
 _AS_GRPC: Final = "grpc"  # the format of `sybline members --json`
 
 
-class Shown(NamedTuple):
+class CommandResult(NamedTuple):
     """The result of a command, both as data and as text."""
 
     data: "Message | list[Any] | dict[str, Any]"  # for --output json and yaml
@@ -58,7 +62,9 @@ def describe_stop(arguments: Namespace, uncertain: str) -> str:
     return uncertain if arguments.watch is None else "nothing was changed"
 
 
-async def show_result(client: "MemberClient", arguments: Namespace, fetch: Callable[[], Awaitable[Shown]]) -> int:
+async def show_result(
+    client: "MemberClient", arguments: Namespace, fetch: Callable[[], Awaitable[CommandResult]]
+) -> int:
     """Print the result of `fetch` and return the exit status. With `--watch`, poll until a signal arrives.
 
     Raises:
@@ -91,11 +97,11 @@ def _print_again(text: str, output: str) -> None:
     print(f"{_CLEAR if output == 'table' and sys.stdout.isatty() else ''}{text}", flush=True)
 
 
-def _format(shown: Shown, output: str, *, is_one_of_many: bool = False) -> str:
+def _format(shown: CommandResult, output: str, *, is_one_of_many: bool = False) -> str:
     """Format a result for `--output`. In a series of results, each is delimited so that programs can split them."""
     if output == "table":
         return escape_controls(shown.text, is_multiline=True)
-    from sybline.cli.tables import as_dict, as_json
+    from sybline.cli.output import as_dict, as_json
 
     if output == _AS_GRPC and not isinstance(shown.data, list | dict):
         return as_json(shown.data)
@@ -120,3 +126,78 @@ def _dump_yaml(data: object, *, is_one_of_many: bool) -> str:
     Dumper.add_representer(str, represent_text)
     text: str = yaml.dump(data, Dumper=Dumper, sort_keys=False, allow_unicode=True, explicit_start=is_one_of_many)
     return text.rstrip("\n")
+
+
+# --- formatting ---
+
+_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")
+_KIB: Final = 1024
+_SPANS: Final = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s"))  # milliseconds
+
+
+def format_table(rows: Sequence[tuple[str, ...]]) -> list[str]:
+    """Return the lines of a table. Control and bidi characters in its cells are escaped."""
+    rows = [tuple(map(escape_controls, row)) for row in rows]
+    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
+    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
+
+
+def format_bytes(size: float) -> str:
+    """Return a size in the largest unit that is not larger than it."""
+    unit = 0
+    while size >= _KIB and unit < len(_UNITS) - 1:
+        size, unit = size / _KIB, unit + 1
+    return f"{size:.1f} {_UNITS[unit]}" if unit else f"{size:.0f} B"
+
+
+def format_duration(milliseconds: int) -> str:
+    """Return a time in its largest unit, such as `5 min`."""
+    for length, unit in _SPANS:
+        if milliseconds >= length:
+            return f"{milliseconds // length} {unit}"
+    return f"{milliseconds} ms"
+
+
+def format_text(data: bytes, characters_max: int) -> str:
+    """Return bytes as text on one line, cut to this length."""
+    text = data.decode(errors="backslashreplace")
+    shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:characters_max])
+    return shown if len(shown) < characters_max else shown[: characters_max - 1] + "…"
+
+
+def as_json(message: "Message") -> str:
+    """Return a message in the JSON mapping of protobuf: 64-bit numbers are strings."""
+    from google.protobuf.json_format import MessageToDict
+
+    shown: dict[str, Any] = MessageToDict(
+        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
+    )
+    return json.dumps(shown, indent=2)
+
+
+def as_dict(message: "Message") -> dict[str, Any]:
+    """Return a message as plain data. Numbers stay numbers, and bytes become text, or base64 if they are not UTF-8."""
+    plain: dict[str, Any] = {}
+    for field in message.DESCRIPTOR.fields:
+        value = getattr(message, field.name)
+        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+            plain[field.name] = {str(key): _plain(field, value[key]) for key in sorted(value)}
+        elif field.is_repeated:
+            plain[field.name] = [_plain(field, each) for each in value]
+        elif not field.has_presence or message.HasField(field.name):
+            plain[field.name] = _plain(field, value)
+    return plain
+
+
+def _plain(field: Any, value: Any) -> Any:
+    if hasattr(value, "DESCRIPTOR"):  # a message
+        return as_dict(value)
+    if field.enum_type is not None:
+        prefix = field.enum_type.values[0].name.removesuffix("UNSPECIFIED")
+        return field.enum_type.values_by_number[value].name.removeprefix(prefix).lower()
+    if isinstance(value, bytes):
+        try:
+            return value.decode()
+        except UnicodeDecodeError:
+            return f"base64:{base64.b64encode(value).decode()}"
+    return value

@@ -1,7 +1,7 @@
-"""Standard output, and the program that reads it.
+"""Standard input and output for `publish` and `consume`, without blocking the event loop.
 
-A pipe accepts 64 KiB before a program reads from it. So a successful write does not mean that a message arrived. Only
-one body at a time is in the pipe: it counts as taken when the pipe is empty again. Terminals and files take at once.
+Pipes buffer 64 KiB, so a successful write does not mean that the next program has the message. Therefore only one body
+at a time is in the pipe, and it counts as read when the pipe is empty again. Terminals and files accept it at once.
 """
 
 import asyncio
@@ -11,8 +11,11 @@ import select
 import stat
 import struct
 import termios
+from collections.abc import AsyncIterator
 from typing import Final
 
+from sybline import limits
+from sybline.cli.member_client import CommandFailed
 from sybline.util.operating_system import IS_LINUX
 
 _SPINS: Final = 50  # a reader that waits for its input takes a body within microseconds …
@@ -93,3 +96,49 @@ def _find_unread_ioctl(mode: int) -> int | None:
     if stat.S_ISFIFO(mode):
         return termios.FIONREAD
     return termios.TIOCOUTQ if stat.S_ISSOCK(mode) else None
+
+
+# --- standard input ---
+
+_READ_BYTES: Final = 1 << 16
+
+
+async def read_lines(descriptor: int) -> AsyncIterator[bytes]:
+    """Yield each line without its line feed, as soon as it is complete.
+
+    Raises:
+        CommandFailed: the input cannot be read, or a line is longer than any message may be.
+    """
+    begun: list[bytes] = []  # parts of a line that has not ended yet
+    size = 0
+    while chunk := await _read(descriptor):
+        *ended, rest = chunk.split(b"\n")
+        for line in ended:
+            yield b"".join((*begun, line))
+            begun, size = [], 0
+        begun.append(rest)
+        size += len(rest)
+        if size > limits.BODY_BYTES_MAX:
+            raise CommandFailed(f"a line of the input is longer than {limits.BODY_BYTES_MAX} bytes")
+    yield b"".join(begun)
+
+
+async def _read(descriptor: int) -> bytes:
+    """Wait for input and read it. The event loop keeps running meanwhile, so that signals are handled."""
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    try:
+        loop.add_reader(descriptor, is_readable.set)
+    except PermissionError:  # a regular file: there is nothing to wait for
+        return _read_now(descriptor)
+    try:
+        await is_readable.wait()
+    finally:
+        loop.remove_reader(descriptor)
+    return _read_now(descriptor)
+
+
+def _read_now(descriptor: int) -> bytes:
+    try:
+        return os.read(descriptor, _READ_BYTES)
+    except OSError as error:
+        raise CommandFailed(f"standard input: {error.strerror}") from error

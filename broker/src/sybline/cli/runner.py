@@ -1,29 +1,90 @@
-"""The frame of commands that look after queues, users, roles and sessions: one call, and its answer as text or data.
+"""Runs client commands: their timeout, their confirmation prompts, their errors and their exit status.
 
-Parsers are built at each start of `sybline`, so the work of a command is in a module of its own, which is imported when
-the command runs, and names a function for each command in `COMMANDS`.
+All parsers are built at every start of `sybline`. To keep that fast, the administrative commands are implemented in
+separate modules, which are imported only when one of them runs. Such a module maps commands to functions in `COMMANDS`.
 """
 
 import argparse
+import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sybline.cli.client_command import add_client_arguments, run_client
-from sybline.cli.connection_arguments import NoCredentials
-from sybline.cli.parsers import add_command
-from sybline.cli.results import OUTPUTS, Shown, add_output_arguments, describe_stop, show_result
+from sybline.cli.arguments import add_command, seconds
+from sybline.cli.connection import UsageError, add_connection_arguments, load_access
+from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_stop, show_result
+from sybline.cli.profiles import ProfileError
 from sybline.client.access import Access
 from sybline.util.text import escape_controls
 
 if TYPE_CHECKING:
     from sybline.cli.member_client import MemberClient
 
+WRONG_ARGUMENTS_STATUS: Final = 2
+INTERRUPTED_STATUS: Final = 130
+NO_READER_STATUS: Final = 141  # as if SIGPIPE had killed the process
+
+
+def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = False, has_steps: bool = False) -> None:
+    """Add --timeout and the connection arguments.
+
+    Args:
+        parser: The command's parser.
+        timeout_s: The default of --timeout.
+        is_login: The command is `sybline login`, which takes several servers and no token.
+        has_steps: The timeout applies to each step instead of the whole command.
+    """
+    parser.add_argument(
+        "--timeout",
+        type=seconds,
+        default=timeout_s,
+        metavar="S",
+        help=f"timeout in seconds for {'each step' if has_steps else 'the whole command'} (default: %(default)g)",
+    )
+    add_connection_arguments(parser, has_several_servers=is_login, is_login=is_login)
+
+
+def run_client(
+    arguments: argparse.Namespace,
+    work: Callable[[Access], int],
+    *,
+    if_stopped: str,
+    load: Callable[[argparse.Namespace], Access] = load_access,
+) -> int:
+    """Run a client command and return its exit status. An error is printed as one line on standard error.
+
+    `if_stopped` is printed if a signal stops the command. It says which effects are uncertain.
+    """
+    # Otherwise gRPC writes lines of its own for each failed handshake. It reads this variable when it is imported.
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    from sybline.cli.member_client import CommandFailed
+    from sybline.cli.signals import Stopped
+
+    try:
+        return work(load(arguments))
+    except (UsageError, ProfileError) as error:
+        return _print_error(error, WRONG_ARGUMENTS_STATUS)
+    except CommandFailed as error:
+        return _print_error(error, 1)
+    except Stopped as error:
+        return _print_error(f"stopped by {error}; {if_stopped}", error.status)
+    except KeyboardInterrupt:  # at a prompt, before anything was sent
+        return _print_error("interrupted; nothing was done", INTERRUPTED_STATUS)
+
+
+def _print_error(text: object, status: int) -> int:
+    print(f"sybline: {escape_controls(str(text), is_multiline=True)}", file=sys.stderr)
+    return status
+
+
+# --- administrative commands ---
+
+
 _TIMEOUT_S: Final = 30.0
 
 T = TypeVar("T")
-Work = Callable[["MemberClient", argparse.Namespace], Awaitable[Shown]]
+Work = Callable[["MemberClient", argparse.Namespace], Awaitable[CommandResult]]
 
 
 def add_action(
@@ -57,7 +118,7 @@ def add_action(
     return parser
 
 
-def ask_first(parser: Any, question: str) -> None:
+def add_confirmation(parser: Any, question: str) -> None:
     """Make the command ask for confirmation. `{name}` in the question is replaced by that argument.
 
     If the command's module has `PREVIEWS[action]`, its description of what would be destroyed precedes the question. If
@@ -73,7 +134,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 
 def _work(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.stopping import run_until_stopped
+    from sybline.cli.signals import run_until_stopped
 
     # Prompts are shown between runs of the event loop, because they would block it.
     if arguments.prepare is not None:
@@ -93,7 +154,7 @@ def _work(arguments: argparse.Namespace, access: Access) -> int:
 
 def _is_confirmed(question: str) -> bool:
     if not sys.stdin or not sys.stdin.isatty():
-        raise NoCredentials(f"{question} Without a terminal to ask, say so with --yes")
+        raise UsageError(f"{question} Without a terminal to ask, say so with --yes")
     try:
         return input(f"{escape_controls(question, is_multiline=True)} [y/N] ").strip().lower() in ("y", "yes")
     except EOFError:

@@ -1,0 +1,165 @@
+"""Building blocks of the parsers: value types, commands and groups, and the arguments that load a member's settings.
+
+An error about a value says which values are allowed. Commands accept no abbreviated options.
+"""
+
+import argparse
+import os
+import re
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, Final
+
+from sybline.util.text import trim, trim_path
+
+if TYPE_CHECKING:  # `--help` must not import the settings
+    from sybline.config import Loaded
+
+_DAY_S: Final = 86_400
+_DIGITS_MAX: Final = 20
+_FIELD_MAX: Final = (1 << 64) - 1  # the largest number in a call
+_HIDDEN: Final = "***"
+_SECRET_OPTION: Final = re.compile(r"(?i)-p|--?[\w-]*(pass(word|wd)?|token|secret|pepper)")
+_SECRET_IN_WORD: Final = re.compile(
+    r"(?is)(?:password|token|secret|pepper)[=:\s]+(.+)"  # --password=…
+    r"|^(?:[^/]*//)?[^:/]*:(.+)@"  # sybline://user:…@host
+)
+
+
+def hide_secrets(message: str, words: Sequence[str]) -> str:
+    """Mask the passwords in a usage error. No option takes one, but users type them by mistake."""
+    secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]
+    secrets += [found[1] or found[2] for word in words if (found := _SECRET_IN_WORD.search(word))]
+    for secret in filter(None, secrets):
+        for spelling in (secret, repr(secret)[1:-1], ascii(secret)[1:-1]):
+            message = re.sub(rf"(?<![\w-]){re.escape(spelling)}(?![\w-])", _HIDDEN, message)
+    return message
+
+
+def check_text(text: str) -> str:
+    """Return a text from the command line or the environment if it is UTF-8. Python accepts any bytes there.
+
+    Raises:
+        argparse.ArgumentTypeError: the text is not UTF-8.
+    """
+    try:
+        text.encode()
+    except UnicodeEncodeError as error:
+        raise argparse.ArgumentTypeError(f"{os.fsencode(text)!r} is not UTF-8 text") from error
+    return text
+
+
+def parse_text(text: str) -> str:
+    """Parse a text and trim surrounding white space, as the settings do."""
+    return trim(check_text(text))
+
+
+def whole_number(first: int, last: int | None = None) -> Callable[[str], int]:
+    """Return a parser for integers from `first` to `last`, which defaults to the largest uint64."""
+    allowed = f"a whole number from {first}" + ("" if last is None else f" to {last}")
+
+    def parse(text: str) -> int:
+        digits = trim(text)
+        if digits.isascii() and digits.isdecimal() and len(digits) <= _DIGITS_MAX:
+            number = int(digits)
+            if first <= number <= (_FIELD_MAX if last is None else last):
+                return number
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {allowed}")
+
+    return parse
+
+
+def seconds(text: str) -> float:
+    """Parse a positive duration of at most one day.
+
+    Raises:
+        argparse.ArgumentTypeError: the text is not a number in that range.
+    """
+    try:
+        parsed = float(text)
+    except ValueError:
+        parsed = 0.0
+    if not 0 < parsed <= _DAY_S:
+        allowed = f"seconds, more than 0 and at most {_DAY_S}"
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {allowed}")
+    return parsed
+
+
+# --- commands ---
+
+
+def add_command(
+    commands: Any, name: str, text: str, *, description: str = "", examples: str = "", allow_abbrev: bool = False
+) -> Any:
+    """Add a command and return its parser. `description` heads the command's own help; it defaults to `text`."""
+    return commands.add_parser(
+        name,
+        help=text,
+        description=description or f"{text[0].upper()}{text[1:]}.",
+        epilog=examples,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=allow_abbrev,
+    )
+
+
+def add_group(commands: Any, name: str, text: str, examples: str = "") -> Any:
+    """Add a group of commands, and return the object to which its subcommands are added."""
+    parser = add_command(commands, name, text, examples=examples)
+    return parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
+
+
+# --- settings ---
+
+
+WRONG_SETTINGS_STATUS = 2
+
+
+def add_settings_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add --config and --set."""
+    parser.add_argument(
+        "--config", metavar="FILE", type=trim_path, help="YAML file (default: $SYBLINE_CONFIG, or none)"
+    )
+    parser.add_argument(
+        "--set",
+        metavar="KEY=VALUE",
+        action="append",
+        default=[],
+        type=_parse_override,
+        help="override one setting of the file or the environment, such as listen.grpc_port=2221",
+    )
+
+
+def load_settings_or_report(arguments: argparse.Namespace) -> "Loaded | None":
+    """Return the settings. If they are invalid, print every problem and return None."""
+    from sybline.config import ConfigError
+
+    try:
+        return load_settings_or_raise(arguments)
+    except ConfigError as error:
+        print_lines(error.problems)
+        return None
+
+
+def load_settings_or_raise(arguments: argparse.Namespace) -> "Loaded":
+    """Return the settings.
+
+    Raises:
+        ConfigError: the settings are invalid.
+    """
+    from sybline.config import load_settings
+
+    return load_settings(arguments.config, os.environ, dict(arguments.set))
+
+
+def print_lines(lines: Iterable[str], *, kind: str = "") -> None:
+    """Print problems or warnings on standard error."""
+    for line in lines:
+        print(f"sybline: {kind}{line}", file=sys.stderr)
+
+
+def _parse_override(text: str) -> tuple[str, str]:
+    key, sign, value = text.partition("=")
+    if not sign:
+        raise argparse.ArgumentTypeError(f"{text!a} is not KEY=VALUE")
+    return trim(key), value  # not trimmed: white space may be part of an existing file's name
