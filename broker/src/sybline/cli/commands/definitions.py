@@ -17,7 +17,7 @@ examples:
   sybline definitions apply cluster.yaml      apply the file; a second run changes nothing
   sybline definitions apply - --delete --yes  read standard input; delete what its sections do not list
 
-The file contains neither messages nor passwords. A new user gets its password from `password_file: PATH` beside its roles,
+The file has no messages and no passwords. A new user gets its password from `password_file: PATH` beside its roles,
 or from the `password_hash` that `export --password-hashes` writes. Protect such a file like the passwords.
 More: docs/administration.md
 """
