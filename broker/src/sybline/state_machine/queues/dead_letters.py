@@ -28,11 +28,10 @@ PURGED: Final = "purged"
 
 
 def delivery_limit(state: State, queue: Queue) -> int | None:
-    """Return after how many failed attempts a message leaves the queue (N-3, N-4); None: after no number of them.
+    """Return after how many failed attempts a message leaves the queue (N-3, N-4), or None if there is no limit.
 
-    Dead-letter queues have no limit (D-3). Without a dead-letter queue, messages at the limit are deleted, so from
-    version 2 on only a client that sets a limit gets that: a limit of 0 is what the wire format makes of a field left
-    out.
+    Dead-letter queues have no limit (D-3). Without a dead-letter queue, messages at the limit are dropped. From
+    version 2 on, that needs an explicit limit, because 0 is also how the wire format encodes an omitted field.
     """
     limit = queue.config.retry_limit
     if limit < 0 or (limit == 0 and not queue.config.dead_letter and state.version >= 2):

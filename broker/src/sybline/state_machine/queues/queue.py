@@ -32,7 +32,7 @@ class QueueConfig(Stored, frozen=True):
     """The settings of a queue, from DeclareQueue or ConfigureQueue."""
 
     size: int  # messages, in every state
-    retry_limit: int  # -1: no limit; 0: the client set none, see `dead_letters.delivery_limit`
+    retry_limit: int  # -1 means no limit and 0 means unset; see `dead_letters.delivery_limit`
     dead_letter: bool
     max_bytes: int  # 0 means no limit
 
