@@ -21,6 +21,8 @@ SEARCH_TERMS: Final = {
     "backpressure": "publishing.md",
     "DLQ": "dead-letters.md",
     "TTL": "queues.md",
+    "quorum": "operations/failover.md",
+    "snapshot": "operations/failover.md",
     "failover": "operations/failover.md",
 }
 PROGRAM: Final = """\
