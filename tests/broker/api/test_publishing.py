@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.api.call import Call
 from sybline.api.error_texts import CallError
 from sybline.api.gate import Gate
-from sybline.api.legacy.publish import Publishing
+from sybline.api.legacy.publish import PublishMethods
 from sybline.replication.pressure import Resource, Shortage
 from sybline.state_machine.commands import AssignRole, Enqueue, EnqueueRun
 from sybline.v1 import admin_pb2, admin_pb2_grpc, mq_pb2, streams_pb2, streams_pb2_grpc
@@ -114,7 +114,7 @@ async def test_other_calls_go_on_while_a_large_batch_is_read(api: Api, monkeypat
 
     others = asyncio.create_task(go_on())
     call = cast("Call", None)  # nobody asks whose it is
-    publishing = Publishing(api.parts, Gate(api.parts))
+    publishing = PublishMethods(api.parts, Gate(api.parts))
     with pytest.raises(CallError, match="routingKey cannot be empty in message 8"):
         await publishing.submit_batch(call, mq_pb2.BatchMessages(messages=messages))
     others.cancel()

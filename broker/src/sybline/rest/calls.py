@@ -64,7 +64,7 @@ def find_method(service: str, name: str) -> ApiMethod:
 
 
 class Answering(Protocol):
-    """Executes an API method. `ApiServer.dispatch` implements it."""
+    """Executes an API method. `ApiServer.answer` implements it."""
 
     async def __call__(self, path: str, context: Any) -> bytes | CallError: ...
 

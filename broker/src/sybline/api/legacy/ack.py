@@ -16,7 +16,7 @@ from sybline.state_machine.replies import AnyReply, Settled, SettleFailure
 from sybline.v1 import mq_pb2
 
 
-class Settling:
+class AckMethods:
     """The ack and nack methods."""
 
     def __init__(self, parts: ApiParts, gate: Gate, ids: MessageIds) -> None:

@@ -50,7 +50,7 @@ class _EarlyFetch:
         return min(messages, self._command.amount)
 
 
-class Fetching:
+class FetchMethod:
     """The method GetMessages, for consumers that poll."""
 
     def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader, long_calls: LongCalls) -> None:

@@ -22,7 +22,7 @@ from sybline.state_machine.replies import Refused
 from sybline.v1 import mq_pb2
 
 
-class Publishing:
+class PublishMethods:
     """The publish methods."""
 
     def __init__(self, parts: ApiParts, gate: Gate) -> None:

@@ -9,11 +9,11 @@ from sybline.api.convert import MessageIds
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Edge, Method, Service
 from sybline.api.gate import Gate
-from sybline.api.legacy.ack import Settling
-from sybline.api.legacy.fetch import Fetching
+from sybline.api.legacy.ack import AckMethods
+from sybline.api.legacy.fetch import FetchMethod
 from sybline.api.legacy.leader import LeaderMethod
 from sybline.api.legacy.login import SessionMethods
-from sybline.api.legacy.publish import Publishing
+from sybline.api.legacy.publish import PublishMethods
 from sybline.api.legacy.queues import Queues
 from sybline.api.waiters import LongCalls
 from sybline.v1 import mq_pb2 as mq
@@ -23,24 +23,24 @@ SERVICE_NAME: Final = "MQ.MQEndpoints"
 
 def build_mq_service(parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, long_calls: LongCalls) -> Service:
     """Return the service."""
-    return Service(SERVICE_NAME, edge, _methods(parts, gate, Fetching(parts, gate, bodies, long_calls)))
+    return Service(SERVICE_NAME, edge, _methods(parts, gate, FetchMethod(parts, gate, bodies, long_calls)))
 
 
-def _methods(parts: ApiParts, gate: Gate, fetching: Fetching) -> tuple[Method[Any], ...]:
+def _methods(parts: ApiParts, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
     """Return all methods, in the order of the wire contract."""
     ids = MessageIds(parts.cluster_id)
     credentials = Credentials(parts)
-    publishing, settling, queues = Publishing(parts, gate), Settling(parts, gate, ids), Queues(parts, gate)
+    publishing, acking, queues = PublishMethods(parts, gate), AckMethods(parts, gate, ids), Queues(parts, gate)
     sessions, accounts = SessionMethods(parts, gate, credentials), AccountMethods(gate, credentials)
     leadership = LeaderMethod(parts)
     return (
         Method("GetMessages", mq.RequestMessageData.FromString, fetching.get_messages),
         Method("SubmitMessage", mq.MessageInfo.FromString, publishing.submit_message),
         Method("CreateQueue", mq.QueueInfo.FromString, queues.create_queue),
-        Method("Ack", mq.AckUpdate.FromString, settling.ack),
+        Method("Ack", mq.AckUpdate.FromString, acking.ack),
         Method("Login", mq.Credentials.FromString, sessions.login, needs_session=False),
         Method("ChangePassword", mq.ChangeCredentials.FromString, accounts.change_password),
-        Method("Nack", mq.AckUpdate.FromString, settling.nack),
+        Method("Nack", mq.AckUpdate.FromString, acking.nack),
         Method("DeleteQueue", mq.DeleteQueueInfo.FromString, queues.delete_queue),
         Method("AddRoutingKey", mq.AddRoute.FromString, queues.add_routing_key),
         Method("DeleteRoutingKey", mq.DeleteRoute.FromString, queues.delete_routing_key),
@@ -48,8 +48,8 @@ def _methods(parts: ApiParts, gate: Gate, fetching: Fetching) -> tuple[Method[An
         Method("SubmitBatchedMessages", mq.BatchMessages.FromString, publishing.submit_batch),
         Method("IsLeaderNode", mq.LeaderNodeRequest.FromString, leadership.is_leader_node, needs_session=False),
         Method("DeleteUser", mq.UserInformation.FromString, accounts.delete_user),
-        Method("BatchAck", mq.BatchAckUpdate.FromString, settling.batch_ack),
-        Method("BatchNack", mq.BatchNackUpdate.FromString, settling.batch_nack),
+        Method("BatchAck", mq.BatchAckUpdate.FromString, acking.batch_ack),
+        Method("BatchNack", mq.BatchNackUpdate.FromString, acking.batch_nack),
         Method("LogOut", mq.LogOutRequest.FromString, sessions.log_out),
         Method("CreateRole", mq.CreateRoleRequest.FromString, accounts.create_role),
         Method("AssignRole", mq.AssignRoleRequest.FromString, accounts.assign_role),
