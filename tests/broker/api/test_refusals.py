@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.api import refusals
+import sybline.api.refusals as refusals
 from sybline.api.error_texts import RESERVED_TEXTS
 from sybline.api.refusals import batch_ack_error, encode_details, refusal
 from sybline.state_machine.replies import Reason, Refused, SettleFailure
