@@ -3,6 +3,7 @@
 It needs grpcio, protobuf with the `google.rpc` messages, cryptography for TLS, and h2 where gRPC's own threads cannot
 work.
 
-`broker.py` is the public API, and `blocking.py` offers it without asyncio. `connection.py` handles logins and failover,
-and `publisher.py` and `subscription.py` implement the streams. `compat.py` has the names of earlier versions.
+`broker.py` and`base_broker.py` are the public API, and `blocking.py` offers it without asyncio. `connection.py` handles
+logins and failover, and `publisher.py` and `subscription.py` implement the streams. `compat.py` has the names of
+earlier versions.
 """

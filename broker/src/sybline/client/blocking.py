@@ -9,10 +9,11 @@ import warnings
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Unpack
+from typing import Final, Unpack
 from weakref import finalize
 
 from sybline.client import compat, forks
+from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
 from sybline.client.errors import BrokerError, ClosedError
 from sybline.client.frame import MESSAGE_COST
@@ -22,9 +23,6 @@ from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.queue_options import QueueKeywords
-
-if TYPE_CHECKING:
-    from sybline.client.broker import Broker
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 
@@ -41,7 +39,15 @@ class BlockingPublisher:
         self._handed_bytes = 0  # since the last backpressure check
 
     def send(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> None:
-        """Buffer a message, and wait only while the buffer is full. `flush` and `close` raise later errors."""
+        """Publish a message without waiting for its confirm. This blocks only while the buffer is full.
+
+        If the message fails later, `flush` or `close` raises the error.
+
+        Args:
+            key: The routing key.
+            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            headers: A mapping of names to strings or bytes.
+        """
         if self._publisher.is_closed:
             raise ClosedError("the publisher is closed")
         if type(body) is not bytes:
@@ -54,7 +60,11 @@ class BlockingPublisher:
         self._loop.call(partial(_put, self._publisher, key, body, headers))
 
     def flush(self, *, timeout: float | None = None) -> None:
-        """Wait until all sent messages are confirmed, or raise the first error. See `Publisher.flush`."""
+        """Wait until all messages sent so far are confirmed, or raise the first error since the last call.
+
+        Args:
+            timeout: Seconds to wait. Default: until each message is confirmed or has reached the broker's timeout.
+        """
         self._loop.run(self._publisher.flush, timeout=timeout)
 
     def close(self) -> None:
@@ -79,7 +89,7 @@ def _put(publisher: Publisher, key: str, body: bytes, headers: Headers) -> None:
 class _Runtime:
     """The thread and the asyncio broker of one process."""
 
-    def __init__(self, broker: "Broker") -> None:
+    def __init__(self, broker: BaseBroker) -> None:
         self.broker = broker
         self.loop = LoopThread()
         self._is_abandoned = False
@@ -130,14 +140,14 @@ class BlockingBroker(compat.BrokerAliases):
     automatically.
     """
 
-    def __init__(self, broker: "Broker") -> None:
+    def __init__(self, broker: BaseBroker) -> None:
         self._broker = broker
         self._process = forks.check()
         self._runtimes: dict[int, _Runtime] = {}  # by process id
         self._is_closed = False
         self._start(broker)
 
-    def _start(self, broker: "Broker") -> _Runtime:
+    def _start(self, broker: BaseBroker) -> _Runtime:
         runtime = _Runtime(broker)
         winner = self._runtimes.setdefault(forks.process, runtime)  # no lock: it might be held at a fork
         if winner is runtime:
@@ -158,7 +168,7 @@ class BlockingBroker(compat.BrokerAliases):
         return self._runtime.loop
 
     @property
-    def _here(self) -> "Broker":
+    def _here(self) -> BaseBroker:
         return self._runtime.broker
 
     def __repr__(self) -> str:

@@ -20,7 +20,7 @@ from sybline.client.errors import (
     UnavailableError,
     from_rpc,
     is_outcome_unknown,
-    is_passing,
+    is_retryable,
     read_reason,
 )
 from sybline.client.status import Status
@@ -33,7 +33,7 @@ PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
 PROBE_S: Final = 5.0
-PATIENCE_S: Final = 60.0
+DEFAULT_TIMEOUT_S: Final = 60.0
 NO_SESSION: Final = "UNAUTHENTICATED"  # The reason for an unknown or expired session.
 IDEMPOTENCY_KEY: Final = "syb-idempotency-key"  # Metadata key: publishes with the same value are deduplicated.
 # Login metadata: keep this session in the Raft log, even if the cluster keeps the others in Redis.
@@ -65,7 +65,7 @@ class Connection:
         self,
         access: Access,
         *,
-        patience_s: float = PATIENCE_S,
+        patience_s: float = DEFAULT_TIMEOUT_S,
         call_s: float = CALL_S,
         is_in_order: bool = False,
         open_channel: OpenChannel | None = None,
@@ -229,7 +229,7 @@ class Connection:
             ask = member.method("Accounts.WhoAmI")
             await ask(accounts_pb2.WhoAmIRequest(), metadata=self._metadata or (), timeout=PROBE_S)
         except grpc.aio.AioRpcError as error:
-            if is_passing(error) or not read_reason(error):
+            if is_retryable(error) or not read_reason(error):
                 self.status.note_failure(self.address, error)
                 self.fail_over(member.channel)
                 return
@@ -301,7 +301,7 @@ class Connection:
         if error.code() is grpc.StatusCode.UNAUTHENTICATED and not self._access.token:
             if self._metadata is session.metadata:  # otherwise another task has logged in again already
                 self._metadata = None
-        elif is_passing(error):
+        elif is_retryable(error):
             self.status.note_failure(self.address_of(session.channel), error)
             self.fail_over(session.channel)
         else:
@@ -386,7 +386,7 @@ class Connection:
         try:
             await self.log_in(ends_s=ends_s)
         except grpc.aio.AioRpcError as error:
-            if not is_passing(error):
+            if not is_retryable(error):
                 self.is_login_rejected = True
                 raise from_rpc(error) from error
             self.status.note_failure(self.address_of(channel), error)

@@ -121,12 +121,12 @@ def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
         return AuthenticationError(text, reason)
     if code is grpc.StatusCode.PERMISSION_DENIED:
         return PermissionDeniedError(text, reason)
-    if is_passing(error):
+    if is_retryable(error):
         return UnavailableError(text, reason, retryable=True, outcome_unknown=is_outcome_unknown(error))
     return BrokerError(text, reason)
 
 
-def is_passing(error: grpc.aio.AioRpcError) -> bool:
+def is_retryable(error: grpc.aio.AioRpcError) -> bool:
     """Return whether the error is transient: the call may succeed later, or at another member."""
     return classify(error).is_retryable
 

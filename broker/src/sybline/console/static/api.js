@@ -33,7 +33,7 @@ async function read(route, options) {
 }
 
 /** Fetch the data of a page, such as "members". */
-export const look = (what) => read(what, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+export const fetchData = (what) => read(what, { signal: AbortSignal.timeout(TIMEOUT_MS) });
 
 /** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue". */
 export const call = (method, request = {}) =>

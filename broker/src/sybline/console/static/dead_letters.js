@@ -1,9 +1,9 @@
 // The dead letters page: dead letters by source queue and reason.
 import { pathOf } from "./address.js";
-import { call, can, look } from "./api.js";
+import { call, can, fetchData } from "./api.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
-import { explain, moveBack } from "./redrive.js";
+import { explain, redriveDialog } from "./redrive.js";
 
 const COLUMNS = { "Source queue": "name", Messages: "n", Reason: "", Oldest: "n wide", "": "" };
 const PEEKED_MAX = 1000; // Messages to peek per queue, to count the reasons.
@@ -32,7 +32,7 @@ export function deadLettersPage(main) {
   }
 
   async function find() {
-    const found = await look("dead-letters");
+    const found = await fetchData("dead-letters");
     const why = await Promise.all(
       found.queues.map((queue) => can("PeekQueue", queue.name) && explainAll(queue).catch((error) => error.message)),
     );
@@ -46,7 +46,10 @@ export function deadLettersPage(main) {
       h("td.n", count(ready)),
       h("td", why),
       h("td.n.wide", age(oldest)),
-      h("td.do", can("RedriveQueue", name) && button("Redrive", () => moveBack({ queue: name, origin, total: ready }))),
+      h(
+        "td.do",
+        can("RedriveQueue", name) && button("Redrive", () => redriveDialog({ queue: name, origin, total: ready })),
+      ),
     );
 
   return watch(

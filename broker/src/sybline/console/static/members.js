@@ -1,5 +1,5 @@
 // The members page: health, lag, disk, and whether each member is safe to stop.
-import { call, look } from "./api.js";
+import { call, fetchData } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, bytes, count, h, setText } from "./dom.js";
 import { watch } from "./live.js";
@@ -98,7 +98,7 @@ export function membersPage(main) {
   ];
 
   return watch(
-    () => look("members"),
+    () => fetchData("members"),
     (data) => {
       setText(say, verdict(data).slice(1).join(" "));
       cards.replaceChildren(

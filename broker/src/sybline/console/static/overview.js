@@ -1,6 +1,6 @@
 // The overview: cluster health, queues that need attention, traffic and members.
 import { pathOf } from "./address.js";
-import { look } from "./api.js";
+import { fetchData } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
 import { bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
@@ -61,7 +61,7 @@ export function overviewPage(main) {
 
   const stops = [
     watch(
-      () => look("members"),
+      () => fetchData("members"),
       (data) => {
         judge(verdict(data));
         members.replaceChildren(...data.members.map((one) => memberCard(one, "h3", h("p", describe(one)))));
@@ -69,7 +69,7 @@ export function overviewPage(main) {
       },
       { failed: (text) => judge(["bad", "No response", text]) },
     ),
-    watch(() => look("traffic"), drawTraffic, {
+    watch(() => fetchData("traffic"), drawTraffic, {
       failed: () => setText(title, "Queue statistics are unavailable without a leader"),
     }),
   ];

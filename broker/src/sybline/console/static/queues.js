@@ -1,7 +1,7 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue } from "./actions.js";
 import { go, pathOf } from "./address.js";
-import { can, look } from "./api.js";
+import { can, fetchData } from "./api.js";
 import { sparkline } from "./chart.js";
 import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
 import { watch } from "./live.js";
@@ -233,12 +233,12 @@ export function queuesPage(main) {
   scrolled.observe(rest);
   // All queues may take seconds. Until they are there, the page shows the first ones, which often are all.
   let stop = watch(
-    () => look("first-queues"),
+    () => fetchData("first-queues"),
     (some, isAsked) => {
       take(some, isAsked);
       if (!missing) return;
       stop();
-      stop = watch(() => look("queues"), take);
+      stop = watch(() => fetchData("queues"), take);
     },
   );
   return () => {

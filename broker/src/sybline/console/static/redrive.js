@@ -14,7 +14,7 @@ export const explain = (reason) => REASONS[reason] ?? (reason || "published here
  * Open the dialog for a dead-letter queue. `done` is called after messages moved.
  * origin: the queue that they came from; "" if it is deleted.
  */
-export function moveBack({ queue, origin, total, done }) {
+export function redriveDialog({ queue, origin, total, done }) {
   ask({
     title: `Redrive dead letters ${origin ? `to ${origin}` : "to another queue"}`,
     text: `${queue} has ${messages(total)}. They are appended to the target queue as new messages.`,

@@ -1,0 +1,341 @@
+"""The asyncio broker, which both `Broker` and `BlockingBroker` use."""
+
+import asyncio
+import warnings
+from collections.abc import Awaitable, Generator, Iterable
+from contextlib import suppress
+from types import TracebackType
+from typing import Any, Final, NoReturn, Self, Unpack
+from weakref import finalize
+
+import grpc
+
+from sybline import limits
+from sybline.client import compat
+from sybline.client.access import Access
+from sybline.client.connection import DEFAULT_TIMEOUT_S, IDEMPOTENCY_KEY, NO_SESSION, Connection, OpenChannel
+from sybline.client.consumer import Consumer, check_prefetch
+from sybline.client.declarations import declare_queue
+from sybline.client.errors import BrokerError, PublishError, is_retryable, is_too_large, read_reason
+from sybline.client.headers import NO_HEADERS, Headers
+from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
+from sybline.client.publisher import Publisher
+from sybline.client.queue_info import QueueInfo
+from sybline.client.resources import Resources
+from sybline.client.subscription import Subscription
+from sybline.client.timeouts import check_timeout
+from sybline.queue_options import QueueKeywords, QueueOptions
+from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
+
+# A publish with an idempotency key is not retried when the cluster may have forgotten the key (P-8).
+_KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_DEADLINE_S_MAX
+
+
+class BaseBroker(compat.BrokerAliases):
+    """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
+
+    @compat.accepts("patience_s")
+    def __init__(
+        self, access: Access, *, timeout: float = DEFAULT_TIMEOUT_S, open_channel: OpenChannel | None = None
+    ) -> None:
+        self._access = access
+        self._timeout = check_timeout(timeout)
+        self._open_channel = open_channel
+        self._connection = Connection(access, open_channel=open_channel, is_monitored=True)
+        self._resources = Resources(self._connection, timeout)
+        self._publisher = self._resources.publisher
+        finalize(self, _abandon, self._resources, self._describe()).atexit = False
+
+    def _describe(self) -> str:
+        return f"{self._access.user}@{','.join(self._access.addresses)}"
+
+    def __repr__(self) -> str:
+        state = "closed" if self._connection.is_closed else "connected" if self.is_connected else "disconnected"
+        return f"<Broker {self._describe()} {state}>"
+
+    def _copy(self) -> Self:
+        """Return a new broker for the same cluster and user."""
+        return type(self)(self._access, timeout=self._timeout, open_channel=self._open_channel)
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the latest attempt reached a member that has a leader. It does no I/O, so it suits health probes."""
+        connection = self._connection
+        is_usable = not (connection.is_closed or connection.is_login_rejected or connection.is_inherited)
+        return is_usable and connection.status.is_connected
+
+    async def open(self, *, timeout: float | None = None) -> Self:
+        """Log in and return this broker, as `await broker` does. If the login fails, the broker is closed.
+
+        Args:
+            timeout: Seconds for the whole call.
+
+        Raises:
+            AuthenticationError: the user name or the password is wrong.
+        """
+        try:
+            await self._connection.session(self._timeout_s(timeout))
+        except (BrokerError, asyncio.CancelledError):
+            await self.close()
+            raise
+        return self
+
+    async def ping(self, *, timeout: float | None = None) -> None:
+        """Return once the cluster has responded to a call that needs its leader.
+
+        Args:
+            timeout: Seconds for the whole call.
+        """
+        await self._call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(), timeout)
+
+    async def publish(
+        self,
+        key: str,
+        body: Body,
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Return once the message is fsynced on a majority of members. Concurrent publishes are batched.
+
+        Args:
+            key: The routing key.
+            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            headers: Strings or bytes by name, which consumers get with the body.
+            timeout: Seconds for the whole call.
+            idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
+                may be retried after any error. Such a message is not batched, and cannot have headers.
+
+        Raises:
+            PublishError: the message was rejected, for instance because no queue has this routing key.
+            UnavailableError: no member confirmed it in time. `outcome_unknown` says whether it may be stored.
+        """
+        if idempotency_key is None:
+            return await self._publisher.publish(key, body, headers, timeout=timeout)
+        check_idempotency_key(idempotency_key)
+        if headers:
+            raise ValueError("a message with an idempotency_key cannot have headers: members do not support that")
+        check_key(key)
+        request = mq_pb2.MessageInfo(routingKey=key, data=(data := to_bytes(body)))
+        check_size(len(data))
+        await self._connection.call(
+            "SubmitMessage",
+            request,
+            more=((IDEMPOTENCY_KEY, idempotency_key),),
+            timeout_s=min(self._timeout_s(timeout), _KEYED_PUBLISH_S_MAX),
+            rejection=_find_publish_error,
+        )
+        return None
+
+    async def publish_many(
+        self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
+    ) -> None:
+        """Return once all messages are fsynced on a majority of members.
+
+        Args:
+            key: The routing key.
+            bodies: The messages, in order.
+            headers: The headers of each message.
+            timeout: Seconds for the whole call.
+
+        Raises:
+            BatchPublishError: some were not confirmed. `errors` has the error of each, by its index.
+        """
+        await self._publisher.publish_many(key, bodies, headers, timeout=timeout)
+
+    def publisher(self) -> "SendingPublisher":
+        """Return a publisher that does not wait for each confirm: `async with broker.publisher() as orders`."""
+        publisher = SendingPublisher(self)
+        self._resources.publishers.add(publisher)
+        return publisher
+
+    def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> Consumer:
+        """Return a consumer of a queue. Several consumers of one queue share its messages.
+
+        Args:
+            queue: The name of the queue.
+            prefetch: Maximum number of unacked messages. By default it adapts to about 50 ms of work, or to the number
+                of messages that the program processes concurrently, up to 100.
+            prefetch_bytes: Delivery pauses while the unacked messages total this many bytes. 0 means no limit.
+        """
+        if prefetch is not None:
+            check_prefetch(prefetch, least=1)
+        if prefetch_bytes < 0:
+            raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
+        subscription = Subscription(self._connection, queue, prefetch, prefetch_bytes, self._timeout)
+        self._resources.subscriptions.add(subscription)
+        return Consumer(subscription, self)
+
+    async def create_queue(
+        self,
+        name: str,
+        *,
+        key: str = "",
+        dead_letters: bool = False,
+        timeout: float | None = None,
+        **options: Unpack[QueueKeywords],
+    ) -> None:
+        """Create a queue. It is not an error if the queue exists with the options that you specify.
+
+        A limit that you leave out has the cluster's default: the settings `queues.messages`, `queues.bytes` and
+        `queues.deliveries`.
+
+        Args:
+            name: The name of the queue.
+            key: The routing key to bind. Default: the name.
+            dead_letters: Also create the dead-letter queue `NAME-dlq`.
+            timeout: Seconds for the whole call.
+
+        Keyword Args:
+            max_messages (int): Maximum queue length, including unacked messages. A full queue rejects publishes.
+            max_bytes (int): Maximum total size of the message bodies. 0 means no limit.
+            max_attempts (int): Failed attempts until a message is dead-lettered, or deleted if there is no
+                dead-letter queue. 0 means no limit.
+
+        Raises:
+            ValueError: a limit is out of range.
+            BrokerError: with the reason `QUEUE_EXISTS`, if the queue exists with other options.
+        """
+        requested = QueueOptions(**compat.rename_queue_options(options, dead_letters=dead_letters))
+        requested.check()
+        ends_s = asyncio.get_running_loop().time() + self._timeout_s(timeout)
+
+        def call(method: str, request: object) -> Awaitable[object]:
+            return self._call(method, request, max(0.0, ends_s - asyncio.get_running_loop().time()))
+
+        await declare_queue(call, name, key or name, requested, dead_letters=dead_letters)
+
+    async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a queue and all its messages. It is not an error if the queue does not exist.
+
+        Args:
+            name: The name of the queue.
+            timeout: Seconds for the whole call.
+        """
+        try:
+            await self._call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=name), timeout)
+        except BrokerError as error:
+            if error.reason != "QUEUE_NOT_FOUND":  # otherwise an earlier attempt may have deleted it
+                raise
+
+    async def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
+        """Bind a queue to another routing key. A message is copied to every queue that is bound to its key.
+
+        Args:
+            queue: The name of the queue.
+            key: The routing key.
+            timeout: Seconds for the whole call.
+        """
+        await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
+
+    async def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
+        """Remove a binding. The last binding of a queue cannot be removed.
+
+        Args:
+            queue: The name of the queue.
+            key: The routing key.
+            timeout: Seconds for the whole call.
+        """
+        await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
+
+    async def purge(self, queue: str, *, timeout: float | None = None) -> int:
+        """Delete all messages of a queue except unacked ones, and return how many were deleted.
+
+        Args:
+            queue: The name of the queue.
+            timeout: Seconds for the whole call.
+        """
+        response = await self._call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name=queue, all=True), timeout)
+        return int(response.purged)
+
+    async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
+        """Return the message counts and the limits of a queue.
+
+        Args:
+            queue: The name of the queue.
+            timeout: Seconds for the whole call.
+
+        Raises:
+            BrokerError: with the reason `QUEUE_NOT_FOUND`, if the queue does not exist.
+        """
+        found = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue), timeout)).queue
+        options, counts = QueueOptions.from_limits(found.limits), found.counts
+        return QueueInfo(
+            counts.ready, options.max_attempts or None, counts.leased, counts.delayed, found.limits.messages, options
+        )
+
+    async def _call(self, method: str, request: object, timeout: float | None) -> Any:
+        return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout))
+
+    def _timeout_s(self, timeout: float | None) -> float:
+        return self._timeout if timeout is None else check_timeout(timeout)
+
+    async def close(self) -> None:
+        """Flush buffered messages, stop all consumers, log out, and close the connection.
+
+        Raises:
+            BrokerError: a message passed to a publisher's `send` was not confirmed, and nothing has raised that yet.
+        """
+        await self._resources.close()
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self.open().__await__()
+
+    def __enter__(self) -> NoReturn:
+        raise TypeError("without asyncio, write `with sybline.connect(…).blocking() as broker`; with it, `async with`")
+
+    def __exit__(self, *_: object) -> None: ...  # Python looks for it before it calls `__enter__`
+
+    async def __aenter__(self) -> Self:
+        return await self.open()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+
+class SendingPublisher(Publisher):
+    """A publisher for an `async with` block. Leaving the block waits for all confirms, or raises the first error."""
+
+    def __init__(self, broker: BaseBroker) -> None:
+        super().__init__(broker._connection, broker._timeout)
+        self._broker = broker  # keeps the broker from being collected, which would close it
+
+    async def __aenter__(self) -> "SendingPublisher":
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+
+def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
+    """Return the error that a stream would raise for a rejected message, or None if the call itself failed."""
+    reason, text = read_reason(error), error.details() or ""
+    if is_too_large(error):
+        return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
+    if reason.startswith("QUEUE_") or not (reason in ("", NO_SESSION) or is_retryable(error)):
+        return PublishError(text, reason, retryable=is_retryable(error))
+    return None
+
+
+_closing: set["asyncio.Task[None]"] = set()  # the event loop holds only weak references to tasks
+
+
+def _abandon(resources: Resources, description: str) -> None:
+    """Close a broker that the program has dropped. Any thread may call this."""
+    connection = resources.connection
+    if connection.own_loop is None or connection.is_closed or connection.is_inherited:
+        return
+
+    def close() -> None:
+        task = asyncio.create_task(resources.close_abandoned())
+        _closing.add(task)
+        task.add_done_callback(_closing.discard)
+
+    with suppress(RuntimeError):  # the loop has ended, and with it the streams
+        connection.own_loop.call_soon_threadsafe(close)
+    warnings.warn(f"unclosed Sybline broker {description}", ResourceWarning, stacklevel=3)
