@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     BootstrapAdmin,
     Caller,
@@ -28,17 +29,16 @@ from sybline.state_machine.commands import (
     OpenSession,
     PasswordHash,
     PositionRange,
-    Settle,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import PageReader
-from sybline.state_machine.replies import AnyReply, CheckedOut, Refused, SessionOpened
+from sybline.state_machine.replies import AnyReply, CheckedOut, Rejected, SessionOpened
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore, newest_checkpoint
 from sybline.storage.files import RealFiles
 from sybline.storage.identity import FileOwner
-from sybline.util.process import give_back_memory
+from sybline.util.process import release_free_memory
 from tests.bench.own_cluster import OwnCluster
 from tests.bench.report import MIB
 
@@ -90,7 +90,7 @@ class Filler:
         """Apply the next entry."""
         self.index += 1
         reply = self.machine.apply(Meta(self.index, 1, 1000 + self.index, 0, 0, 0), command)
-        assert not isinstance(reply, Refused), reply
+        assert not isinstance(reply, Rejected), reply
         return reply
 
     def login(self) -> Caller:
@@ -130,7 +130,7 @@ class Filler:
         assert isinstance(reply, CheckedOut)
         positions = [d.position + n for d in reply.deliveries for n in range(d.count)]
         ranges = tuple(PositionRange(position, 1) for position in positions[::2])
-        self.apply(Settle(caller, "q", ranges, True))
+        self.apply(Ack(caller, "q", ranges, True))
         return caller
 
     def change(self, commands: int) -> None:
@@ -142,7 +142,7 @@ class Filler:
             reply = self.apply(Checkout(caller, "q", 1, 1 << 40, LEASE_MS))
             assert isinstance(reply, CheckedOut)
             ranges = tuple(PositionRange(d.position, 1) for d in reply.deliveries)
-            self.apply(Settle(caller, "q", ranges, True))
+            self.apply(Ack(caller, "q", ranges, True))
 
 
 def measure(kind: str, messages: int, directory: Path) -> Row:
@@ -153,7 +153,7 @@ def measure(kind: str, messages: int, directory: Path) -> Row:
     before = rss_bytes()
     filler = Filler()
     filler.fill(kind, messages)
-    give_back_memory()
+    release_free_memory()
     row.rss_per_message = (rss_bytes() - before) / messages
     store = CheckpointStore(files, directory, OWNER, NO_CHECKPOINT, file_bytes=32 * MIB)
     first = checkpoint(store, filler)
@@ -247,7 +247,7 @@ def measure_load(directory: Path, messages: int) -> tuple[float, float]:
     machine = StateMachine.load_checkpoint(saved.root, PageReader(saved.page, is_kept=True))
     taken_s = time.perf_counter() - begun_s
     saved.close()
-    give_back_memory()
+    release_free_memory()
     stats = machine.queue("q")
     assert stats is not None
     assert stats.ready > 0

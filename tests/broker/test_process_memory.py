@@ -4,18 +4,18 @@ import subprocess
 import sys
 from pathlib import Path
 
-from sybline.util.process import give_back_memory, group_limits, resident_bytes, usable_bytes
+from sybline.util.process import group_limits, release_free_memory, resident_bytes, usable_bytes
 
 PROGRAM = """
 import gc
 from pathlib import Path
-from sybline.util.process import GC_THRESHOLDS, settle_memory
+from sybline.util.process import GC_THRESHOLDS, tune_memory
 
 def resident_mib():
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096 / 2**20
 
 gc.disable()  # as `serve` does
-settle_memory()
+tune_memory()
 assert gc.isenabled()
 assert gc.get_threshold() == GC_THRESHOLDS
 assert gc.get_freeze_count() > 1_000
@@ -36,7 +36,7 @@ def test_large_buffers_go_back_to_the_system_and_the_collector_is_calm() -> None
 
 
 def test_a_process_knows_what_it_uses_and_what_it_may_use() -> None:
-    give_back_memory()
+    release_free_memory()
     assert 1 << 20 < resident_bytes() < usable_bytes()
 
 

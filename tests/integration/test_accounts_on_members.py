@@ -21,7 +21,7 @@ async def create_user(admin: Client, name: str, *roles: str) -> None:
         await admin.call("AssignRole", mq_pb2.AssignRoleRequest(role=role, username=name))
 
 
-async def test_reg_a1a_a_logout_ends_this_session_everywhere_and_no_other(cluster: Cluster) -> None:
+async def test_a_logout_ends_this_session_everywhere_and_no_other(cluster: Cluster) -> None:
     older = await logged_in(cluster.addresses[0])
     newer = await logged_in(cluster.addresses[1])
     await older.create_queue("a1a")
@@ -37,7 +37,7 @@ async def test_reg_a1a_a_logout_ends_this_session_everywhere_and_no_other(cluste
     await newer.close()
 
 
-async def test_reg_a4_a_logout_works_while_a_member_is_down(cluster: Cluster, metadata: Metadata) -> None:
+async def test_a_logout_works_while_a_member_is_down(cluster: Cluster, metadata: Metadata) -> None:
     leader = await cluster.wait_leader()
     down = min(set(cluster.members) - {leader})
     client = await logged_in(cluster[leader].address)
@@ -53,7 +53,7 @@ async def test_reg_a4_a_logout_works_while_a_member_is_down(cluster: Cluster, me
     await client.close()
 
 
-async def test_reg_a5_a_token_is_valid_after_the_leader_was_killed_right_after_the_login(cluster: Cluster) -> None:
+async def test_a_token_is_valid_after_the_leader_was_killed_right_after_the_login(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     others = sorted(set(cluster.members) - {leader})
     client = await logged_in(cluster[leader].address)
@@ -67,7 +67,7 @@ async def test_reg_a5_a_token_is_valid_after_the_leader_was_killed_right_after_t
     await client.close()
 
 
-async def test_reg_a6_a_logout_gives_the_leases_back_at_once_and_uncounted(cluster: Cluster, client: Client) -> None:
+async def test_a_logout_gives_the_leases_back_at_once_and_uncounted(cluster: Cluster, client: Client) -> None:
     await client.create_queue("a6", retry_limit=1)
     await client.publish("a6", b"a")
     for address in cluster.addresses:
@@ -79,7 +79,7 @@ async def test_reg_a6_a_logout_gives_the_leases_back_at_once_and_uncounted(clust
     assert await client.drain("a6") == [b"a"]
 
 
-async def test_reg_a6_a_resumed_session_keeps_its_leases(cluster: Cluster, other: Client) -> None:
+async def test_a_resumed_session_keeps_its_leases(cluster: Cluster, other: Client) -> None:
     async with await logged_in(cluster.addresses[0]) as client:
         await client.create_queue("a6-resume")
         await client.publish("a6-resume", b"a")
@@ -94,14 +94,14 @@ async def test_reg_a6_a_resumed_session_keeps_its_leases(cluster: Cluster, other
         await client.logout()
 
 
-async def test_reg_a8_nobody_changes_the_password_of_another(client: Client) -> None:
+async def test_nobody_changes_the_password_of_another(client: Client) -> None:
     await create_user(client, "a8-user")
     request = mq_pb2.ChangeCredentials(username="a8-user", oldPassword=ADMIN_PASSWORD, newPassword="stolen")
     with refused("PERMISSION_DENIED", "password of another user cannot be changed"):
         await client.call("ChangePassword", request)
 
 
-async def test_reg_a11_s5a_and_s6b_rights_change_at_once_on_every_member(clients: list[Client]) -> None:
+async def test_rights_change_at_once_on_every_member(clients: list[Client]) -> None:
     admin = clients[0]
     await admin.create_queue("a11-yes")
     await admin.create_queue("a11-no")
@@ -131,14 +131,14 @@ async def test_reg_a11_s5a_and_s6b_rights_change_at_once_on_every_member(clients
         await user.close()
 
 
-async def test_reg_s5d_an_admin_cannot_make_itself_root(client: Client) -> None:
+async def test_an_admin_cannot_make_itself_root(client: Client) -> None:
     await create_user(client, "s5d", "ADMIN")
     async with await logged_in(client.address, "s5d", "s5d-password") as admin:
         with refused("PERMISSION_DENIED"):
             await admin.call("AssignRole", mq_pb2.AssignRoleRequest(role="ROOT", username="s5d"))
 
 
-async def test_reg_s3a_and_s3b_no_restart_brings_the_first_administrator_back(
+async def test_no_restart_brings_the_first_administrator_back(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster(members=1)

@@ -29,7 +29,7 @@ async def assert_same_applied(cluster: Cluster) -> None:
     await wait_until(agreed, what="members that agree", poll_s=0.2)
 
 
-async def test_reg_r1_everything_acknowledged_is_there_after_all_were_killed(cluster: Cluster, client: Client) -> None:
+async def test_everything_acknowledged_is_there_after_all_were_killed(cluster: Cluster, client: Client) -> None:
     await client.create_queue("r1")
     bodies = [f"r1-{number}".encode() for number in range(1_000)]
     for start in range(0, 900, 100):
@@ -56,9 +56,7 @@ async def test_a_clean_stop_of_all_keeps_everything_and_exits_with_zero(cluster:
         assert await elsewhere.drain("clean-stop") == [b"b"]
 
 
-async def test_reg_r2_nothing_is_confirmed_while_both_followers_are_stopped(
-    cluster: Cluster, metadata: Metadata
-) -> None:
+async def test_nothing_is_confirmed_while_both_followers_are_stopped(cluster: Cluster, metadata: Metadata) -> None:
     leader = await cluster.wait_leader()
     async with Client(cluster[leader].address) as client:
         client.metadata = metadata
@@ -83,9 +81,7 @@ async def test_reg_r2_nothing_is_confirmed_while_both_followers_are_stopped(
             assert got == []
 
 
-async def test_reg_r4_a_stopped_leader_is_replaced_and_never_confirms_again(
-    cluster: Cluster, metadata: Metadata
-) -> None:
+async def test_a_stopped_leader_is_replaced_and_never_confirms_again(cluster: Cluster, metadata: Metadata) -> None:
     old = await cluster.wait_leader()
     others = set(cluster.members) - {old}
     async with Client(cluster[old].address) as client:
@@ -109,7 +105,7 @@ async def test_reg_r4_a_stopped_leader_is_replaced_and_never_confirms_again(
     assert (b"sent to the stopped leader" in got) or outcome != "ok"
 
 
-async def test_reg_r6_a_stopped_follower_slows_no_client_and_catches_up(cluster: Cluster, metadata: Metadata) -> None:
+async def test_a_stopped_follower_slows_no_client_and_catches_up(cluster: Cluster, metadata: Metadata) -> None:
     leader = await cluster.wait_leader()
     follower = min(set(cluster.members) - {leader})
     async with Client(cluster[leader].address) as client:
@@ -132,7 +128,7 @@ async def publish_timed(client: Client, queue: str) -> float:
     return time.monotonic() - start
 
 
-async def test_reg_r5b_and_w10_a_leader_with_a_minority_confirms_nothing(own_cluster: Callable[..., Cluster]) -> None:
+async def test_a_leader_with_a_minority_confirms_nothing(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster()
     await cluster.start_and_wait()
     cluster.kill_all()
@@ -165,7 +161,7 @@ async def test_reg_r5b_and_w10_a_leader_with_a_minority_confirms_nothing(own_clu
         assert await inside.drain("split") == [b"majority"]
 
 
-async def test_reg_w7_at_most_one_member_says_it_leads_during_an_election(cluster: Cluster) -> None:
+async def test_at_most_one_member_says_it_leads_during_an_election(cluster: Cluster) -> None:
     old = await cluster.wait_leader()
     await asyncio.to_thread(cluster[old].kill)
     others = sorted(set(cluster.members) - {old})

@@ -112,9 +112,7 @@ async def test_a_broken_connection_is_retried_blindly_without_an_error(cluster: 
     assert all(any(r in text for r in REDIRECTS) for text in old_client.seen_texts), old_client.seen_texts
 
 
-async def test_reg_w4_a_client_on_a_follower_does_not_notice_a_killed_leader(
-    cluster: Cluster, old_client: OldClient
-) -> None:
+async def test_a_client_on_a_follower_does_not_notice_a_killed_leader(cluster: Cluster, old_client: OldClient) -> None:
     leader = await cluster.wait_leader()
     follower = min(set(cluster.members) - {leader})
     await old_client.connect(prefer=follower - 1)
@@ -134,7 +132,7 @@ async def test_reg_w4_a_client_on_a_follower_does_not_notice_a_killed_leader(
     assert not any(NON_LEADER in text for text in old_client.seen_texts)
 
 
-async def test_reg_w9_a_nack_goes_to_the_other_consumer_or_back_to_a_lone_one(cluster: Cluster) -> None:
+async def test_a_nack_goes_to_the_other_consumer_or_back_to_a_lone_one(cluster: Cluster) -> None:
     one, two = build_client(cluster), build_client(cluster)
     await one.connect()
     await two.connect(prefer=1)

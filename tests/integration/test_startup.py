@@ -58,7 +58,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
         ("SYBLINE_ADMIN_PASSWORD", "", "SYBLINE_ADMIN_PASSWORD"),
     ],
 )
-def test_reg_k2_a_bad_setting_stops_the_start_and_is_named(
+def test_a_bad_setting_stops_the_start_and_is_named(
     environment: dict[str, str], tmp_path: Path, name: str, value: str, said: str
 ) -> None:
     changed = {**environment, name: value}
@@ -70,7 +70,7 @@ def test_reg_k2_a_bad_setting_stops_the_start_and_is_named(
     assert "Traceback" not in text
 
 
-def test_reg_s3c_outside_development_there_is_no_start_without_an_admin_password(
+def test_outside_development_there_is_no_start_without_an_admin_password(
     environment: dict[str, str], tmp_path: Path
 ) -> None:
     del environment["SYBLINE_ADMIN_PASSWORD"]
@@ -81,7 +81,7 @@ def test_reg_s3c_outside_development_there_is_no_start_without_an_admin_password
 
 
 @pytest.mark.parametrize("port", ["SERVER_PORT", "PROM_PORT", "RAFT_PORT"])
-def test_reg_k2_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_path: Path, port: str) -> None:
+def test_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_path: Path, port: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", int(environment[port])))
         taken.listen()
@@ -91,9 +91,7 @@ def test_reg_k2_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_p
     assert "Traceback" not in text
 
 
-def test_reg_k2_a_data_directory_that_cannot_be_made_stops_the_start(
-    environment: dict[str, str], tmp_path: Path
-) -> None:
+def test_a_data_directory_that_cannot_be_made_stops_the_start(environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "file").write_text("in the way")
     changed = {**environment, "DATA_DIR": str(tmp_path / "file")}
     code, text = run_until_exit(changed, "serve", directory=tmp_path)
@@ -107,7 +105,7 @@ def healthcheck(cluster: Cluster) -> tuple[int, str]:
     return run_until_exit(cluster[1].environment, "healthcheck", "--timeout=60", directory=cluster.directory)
 
 
-async def test_reg_k7_a_single_member_serves_and_finds_its_data_again(own_cluster: Callable[..., Cluster]) -> None:
+async def test_a_single_member_serves_and_finds_its_data_again(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster(members=1)
     assert await cluster.start_and_wait() == 1
     async with await logged_in(cluster.addresses[0]) as client:
@@ -122,7 +120,7 @@ async def test_reg_k7_a_single_member_serves_and_finds_its_data_again(own_cluste
     assert cluster[1].stop() == 0
 
 
-async def test_reg_s2_strangers_at_the_peer_port_change_nothing(
+async def test_strangers_at_the_peer_port_change_nothing(
     cluster: Cluster, own_cluster: Callable[..., Cluster], client: Client
 ) -> None:
     leader = await cluster.wait_leader()

@@ -65,7 +65,7 @@ def secure(tmp_path: Path) -> Iterator[SecureCluster]:
         yield made
 
 
-async def test_reg_k8_a_rotation_of_certificates_and_ca_under_load_fails_no_publish(secure: SecureCluster) -> None:
+async def test_a_rotation_of_certificates_and_ca_under_load_fails_no_publish(secure: SecureCluster) -> None:
     """Trust the new CA, change the certificates, drop the old CA; clients connect afresh after each step."""
     cluster, old, new = secure.cluster, secure.ca, Authority()
     await cluster.start_and_wait()

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from sybline.definitions.takeover import load_definitions
+from sybline.definitions.startup import load_definitions
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
 from sybline_operator.planning.decision import Plan

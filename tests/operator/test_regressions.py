@@ -39,7 +39,7 @@ def selectors(value: object) -> Iterator[dict[str, str]]:
             yield from selectors(inner)
 
 
-def test_reg_k4_two_clusters_in_a_namespace_share_nothing() -> None:
+def test_two_clusters_in_a_namespace_share_nothing() -> None:
     both = [children(name, {}) for name in ("orders", "orders-2")]
     names = [{(each["kind"], each["metadata"]["name"]) for each in one} for one in both]
     assert names[0].isdisjoint(names[1])
@@ -52,7 +52,7 @@ def test_reg_k4_two_clusters_in_a_namespace_share_nothing() -> None:
     assert len(ids) == 2, "else members of one would join the other (C-11)"
 
 
-def test_reg_k5_the_data_of_a_member_outlives_its_pod() -> None:
+def test_the_data_of_a_member_outlives_its_pod() -> None:
     objects = children("orders", {})
     workload = of_kind(objects, "StatefulSet")["spec"]
     [claim] = workload["volumeClaimTemplates"]
@@ -61,7 +61,7 @@ def test_reg_k5_the_data_of_a_member_outlives_its_pod() -> None:
     assert settings_of(objects)["member"]["data_dir"].startswith(mount["mountPath"] + "/")
 
 
-def test_reg_k6_secrets_are_secrets_and_pods_are_probed_spread_and_confined() -> None:
+def test_secrets_are_secrets_and_pods_are_probed_spread_and_confined() -> None:
     objects = children("orders", {})
     pod = of_kind(objects, "StatefulSet")["spec"]["template"]["spec"]
     broker = pod["containers"][0]

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from sybline.membership.configuration import (
     AddLearner,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     MemberChange,
     Promote,
@@ -281,7 +281,7 @@ class Administrator:
 def _after(configuration: Configuration, change: MemberChange) -> Configuration | None:
     try:
         return changed(configuration, change)
-    except ChangeRefused:
+    except ChangeRejected:
         return None
 
 

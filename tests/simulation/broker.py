@@ -32,7 +32,7 @@ from sybline.state_machine.commands import (
     RaiseVersion,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AnyReply, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import OpenEdge
 from tests.simulation.history import History, Read, Write
@@ -232,7 +232,7 @@ class BrokerClients:
         tag, index = _NUMBER.pack(origin, sequence), self.state.applying_index
         assert index is not None
         self._history.applied(self._host.member, index, tag)
-        forgotten = isinstance(reply, Refused) and reply.reason is Reason.REPLY_FORGOTTEN
+        forgotten = isinstance(reply, Rejected) and reply.reason is Reason.REPLY_FORGOTTEN
         self._history.replied(tag, reply, forgotten=forgotten)
         self._is_stamped = True
         if origin == self._proposals.origin:

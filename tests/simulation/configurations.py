@@ -9,7 +9,7 @@ from sybline.storage.journal import JournalOptions
 QUICK = Timing(election_s=0.3, heartbeat_s=0.08, disconnect_jitter_s=(0.01, 0.06), fast_retry_s=(0.03, 0.1))
 SMALL = JournalOptions(segment_bytes=2_000, recent_bytes=6_000, margin_entries=20, margin_bytes=6_000)
 TINY = JournalOptions(segment_bytes=700, recent_bytes=3_000, margin_entries=3, margin_bytes=2_000)
-SMALL_LAG = {"CAUGHT_UP_LAG_ENTRIES_MAX": 6, "TELL_REMOVED_S": 1}
+SMALL_LAG = {"CAUGHT_UP_LAG_ENTRIES_MAX": 6, "NOTIFY_REMOVED_S": 1}
 SMALL_CHUNKS = {
     "INSTALL_CHUNK_BYTES": 400,
     "APPEND_ENTRIES_MAX": 8,

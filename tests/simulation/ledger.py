@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from sybline.errors import NotApplied, OutcomeUnknown
-from sybline.membership.configuration import ChangeRefused, Configuration, MemberChange
+from sybline.membership.configuration import ChangeRejected, Configuration, MemberChange
 from tests.simulation.memberships import Memberships, change_between
 from tests.simulation.violation import Violation
 
@@ -54,7 +54,7 @@ class Ledger:
             case Configuration():
                 request.outcome = "made"
                 self._check_made(request, outcome)
-            case ChangeRefused(reason=reason):
+            case ChangeRejected(reason=reason):
                 request.outcome = "refused"
                 self._totals[f"change refused: {reason.value}"] += 1
             case NotApplied():

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import cast
 
 from sybline.errors import NoLeader, OutcomeUnknown
-from sybline.membership.configuration import ChangeRefused, MemberChange
+from sybline.membership.configuration import ChangeRejected, MemberChange
 from sybline.replication.calls.administration import (
     Administration,
     AnyResponse,
@@ -54,7 +54,7 @@ def outcome_of(answer: AnyResponse) -> object:
         case ChangeMade():
             return answer.configuration
         case ChangeNotMade():
-            return ChangeRefused(answer.reason, answer.text)
+            return ChangeRejected(answer.reason, answer.text)
         case NotLeading():
             return NoLeader("it does not lead")
         case _:

@@ -35,7 +35,7 @@ FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
 LOOK_S = 0.2
 CALM_S = 2.0  # several election time-outs
-GATHER_S = (0.0, 0.002, 0.02)
+GROUP_COMMIT_LINGER_S = (0.0, 0.002, 0.02)
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Simulation:
             threads=self._rng.random() < 0.7 or configuration.sync_s > 0,
             hasty=self._is_hasty(),
             slow_sync_rate=configuration.slow_sync_rate,
-            linger_s=self._rng.choice(GATHER_S),
+            linger_s=self._rng.choice(GROUP_COMMIT_LINGER_S),
             sync_s=configuration.sync_s,
             quick_rate=0.0 if configuration.sync_s else self._rng.choice((0.0, 0.5, 1.0)),
             awaits_commits=self._rng.random() < 0.5,

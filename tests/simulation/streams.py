@@ -13,6 +13,7 @@ from typing import NamedTuple, Protocol
 
 from sybline import limits
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     Caller,
     Checkout,
@@ -21,13 +22,21 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
+    Nack,
     OpenSession,
     PositionRange,
     Renew,
-    Return,
-    Settle,
 )
-from sybline.state_machine.replies import CheckedOut, Delivery, Done, Enqueued, Refused, Reply, Settled, SettleFailure
+from sybline.state_machine.replies import (
+    AckFailure,
+    AckResult,
+    CheckedOut,
+    Delivery,
+    Done,
+    Enqueued,
+    Rejected,
+    Reply,
+)
 from tests.simulation.violation import Violation
 
 FRAMES_UNDER_WAY_MAX = 8
@@ -120,7 +129,7 @@ class Producer(Program):
         self._propose(command, rng, partial(self._heard, place, is_first))
 
     def _heard(self, place: int, is_first: bool, outcome: object) -> None:
-        if is_first and isinstance(outcome, Refused):
+        if is_first and isinstance(outcome, Rejected):
             raise Violation("frame refused", f"{outcome}, although all before it are confirmed")
         self._outcomes[place] = outcome
         while self._confirmed in self._outcomes:
@@ -161,10 +170,10 @@ class Consumer(Program):
         rng.shuffle(self._held)
         answered = [self._held.pop() for _ in range(rng.randint(1, len(self._held)))]
         ranges = tuple(PositionRange(first, count) for first, count in sorted((a.position, a.count) for a in answered))
-        return rng.choice((Settle, Settle, Settle, Return, Discard))(self._caller, self._queue, ranges)
+        return rng.choice((Ack, Ack, Ack, Nack, Discard))(self._caller, self._queue, ranges)
 
     def _heard(self, outcome: object) -> None:
-        if isinstance(outcome, Refused) or not isinstance(outcome, Reply):
+        if isinstance(outcome, Rejected) or not isinstance(outcome, Reply):
             self._member = None
             return
         self._is_open = True
@@ -191,11 +200,11 @@ class Messages:
                 if self.holders.get(position) != b"":
                     raise Violation("delivered again", f"{position} to {command.caller}: {self.holders.get(position)}")
                 self.holders[position] = command.caller.consumer
-        elif isinstance(command, Settle | Return | Discard) and isinstance(reply, Settled):
+        elif isinstance(command, Ack | Nack | Discard) and isinstance(reply, AckResult):
             for position in set(_positions(command.ranges)) - set(_positions(reply.failed)):
                 if self.holders.get(position) != command.caller.consumer:
                     continue  # the same answer again
-                if isinstance(command, Return):
+                if isinstance(command, Nack):
                     self.holders[position] = b""
                 else:
                     del self.holders[position]
@@ -216,5 +225,5 @@ class Messages:
         self._newest[frame.producer] = frame.sequence
 
 
-def _positions(ranges: Iterable[Delivery | PositionRange | SettleFailure]) -> list[int]:
+def _positions(ranges: Iterable[Delivery | PositionRange | AckFailure]) -> list[int]:
     return [position for each in ranges for position in range(each.position, each.position + each.count)]

@@ -9,7 +9,7 @@ from tests.simulation.stage import MEMBERS, Stage
 from tests.simulation.tags import TAG
 from tests.simulation.watched import Hasty
 
-GATHER_S = 0.005
+GROUP_COMMIT_LINGER_S = 0.005
 CALLERS = 6
 
 pytestmark = pytest.mark.simulation
@@ -23,7 +23,7 @@ def leading_stage() -> tuple[Stage, Hasty]:
         for member in MEMBERS[1:]:
             stage.exchange(1, member)
     node = stage.nodes[1]
-    node.group_commit.wait_s = GATHER_S
+    node.group_commit.wait_s = GROUP_COMMIT_LINGER_S
     return stage, node
 
 
@@ -45,7 +45,7 @@ def test_proposals_gather_until_the_last_piece_is_committed_and_leave_in_one_mes
     for _ in range(3):
         propose(node)
     assert node.journal.last == last + 1
-    assert 0 < node.tick() <= GATHER_S
+    assert 0 < node.tick() <= GROUP_COMMIT_LINGER_S
     stage.exchange(1, 2)
     stage.exchange(1, 3)
     assert (node.journal.last, node.is_lingering) == (last + 4, False)
@@ -59,7 +59,7 @@ def test_proposals_gather_no_longer_than_they_may_when_no_majority_answers() -> 
     last = node.journal.last
     for _ in range(3):
         propose(node)
-    stage.clock.jumped_s += GATHER_S
+    stage.clock.jumped_s += GROUP_COMMIT_LINGER_S
     node.tick()
     assert (node.journal.last, node.commit_index) == (last + 3, last)
 
@@ -107,10 +107,10 @@ def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_
     stage, node = stage_after_callers()
     last = node.journal.last
     propose(node)
-    stage.clock.jumped_s += GATHER_S / 2
+    stage.clock.jumped_s += GROUP_COMMIT_LINGER_S / 2
     node.tick()
     assert (node.journal.last, node.is_lingering) == (last, True)
-    stage.clock.jumped_s += GATHER_S / 2
+    stage.clock.jumped_s += GROUP_COMMIT_LINGER_S / 2
     node.tick()
     assert node.journal.last == last + 1
 
@@ -201,8 +201,8 @@ def test_the_news_of_commits_is_collected_but_not_long_where_no_caller_waits_for
     stage.exchange(1, 3)
     assert (node.commit_index, stage.nodes[2].journal.last) == (first + 1, first + 1)
     assert stage.nodes[2].commit_index == first - 1
-    assert 0 < node.tick() <= limits.NEWS_S + 1e-9
-    stage.clock.jumped_s += limits.NEWS_S
+    assert 0 < node.tick() <= limits.COMMIT_NOTICE_DELAY_S + 1e-9
+    stage.clock.jumped_s += limits.COMMIT_NOTICE_DELAY_S
     node.tick()
     stage.exchange(1, 2)
     assert stage.nodes[2].commit_index == first + 1
@@ -219,7 +219,7 @@ def test_a_read_brings_the_collected_news_at_once() -> None:
 def test_entries_ask_a_follower_for_a_tick_only_if_they_bring_news() -> None:
     stage, node = stage_with_news_that_waits()
     wanted = []
-    for after_s in (0.0, limits.NEWS_S):
+    for after_s in (0.0, limits.COMMIT_NOTICE_DELAY_S):
         stage.clock.jumped_s += after_s
         propose(node)
         entries = decode(*stage._under_way[1, 2].pop(0))

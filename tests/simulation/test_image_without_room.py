@@ -141,11 +141,11 @@ def test_an_image_that_takes_the_place_of_another_waits_until_that_is_removed(st
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND, rounds=5)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
-    received, image_bytes = behind.snapshot_progress
-    assert 0 < received < image_bytes
+    received, snapshot_bytes = behind.snapshot_progress
+    assert 0 < received < snapshot_bytes
     stage.nodes[LEADER].peer_disconnected(BEHIND)  # the next image is another one
     stage.lose()
-    fill(disk, but=image_bytes - received // 2)
+    fill(disk, but=snapshot_bytes - received // 2)
     pass_heartbeats(stage, 2)
     assert behind.snapshot_progress == (0, 0)
     while stage.journal(BEHIND).is_removing_files:

@@ -12,15 +12,15 @@ import grpc
 
 from sybline import limits
 from sybline.api import server
-from sybline.api.context import ApiParts, MemberFacts
-from sybline.api.polls import PollMemory
+from sybline.api.context import ApiContext, MemberHealthInfo
+from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.api.stored_sessions import StoredSessions
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.session_store import SessionStore, StoreOptions
 from sybline.auth.throttle import LoginThrottle
 from sybline.config import check_tree
-from sybline.config.common import SettingsInForce
+from sybline.config.common import EffectiveSettings
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened
@@ -80,8 +80,8 @@ class Api:
         self.log = MemoryLog(self.clock)
         self.metrics = CountedCalls()
         self.hasher = PasswordHasher(cost_n=CHEAP_COST_N)
-        self.polls = PollMemory(self.clock)
-        self.facts = MemberFacts("0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30)
+        self.polls = RecentPolls(self.clock)
+        self.facts = MemberHealthInfo("0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30)
         self.has_shared_address = False
         self.settings = check_tree(  # of this member
             {"development": True, "sessions": {"token_duration_s": TOKEN_S}, "queues": {"lease_s": LEASE_S}},
@@ -90,7 +90,7 @@ class Api:
         self.may_read = threading.Event()  # cleared by a test, for a slow disk with the settings
         self.may_read.set()
         self.stored = None if store is None else self._keep_sessions(store, cluster_id)
-        self.parts = ApiParts(
+        self.parts = ApiContext(
             log=self.log,
             machine=lambda: self.log.machine,
             cluster_id=cluster_id,
@@ -99,8 +99,8 @@ class Api:
             polls=self.polls,
             clock=self.clock,
             metrics=self.metrics,
-            settings=SettingsInForce(lambda: self.log.machine, lambda: self.settings),
-            member_facts=lambda: self.facts,
+            settings=EffectiveSettings(lambda: self.log.machine, lambda: self.settings),
+            member_health_info=lambda: self.facts,
             election_s=1.0,
             first_admin=self._read_first_admin,
             has_shared_address=lambda: self.has_shared_address,

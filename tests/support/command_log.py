@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.outside import RANDOM_BYTES, outside_consumer
+from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
+    Ack,
     AdoptSettings,
     AnyCommand,
     AssignRole,
@@ -34,6 +35,7 @@ from sybline.state_machine.commands import (
     EndSessions,
     Enqueue,
     EnqueueFrame,
+    Nack,
     OpenSession,
     Permission,
     Purge,
@@ -43,10 +45,8 @@ from sybline.state_machine.commands import (
     RenewPasswordHash,
     RenewSession,
     ReplaceRole,
-    Return,
     SetPassword,
     SetQueueAccess,
-    Settle,
     Tick,
     UnassignRole,
     Unbind,
@@ -184,9 +184,9 @@ class CommandLog:
         ranges = ranges_of(self._some_positions())
         return rng.choice(
             (
-                Settle(caller, queue, ranges, True),
-                Return(caller, queue, ranges, True, rng.random() < 0.5, delays_ms=self._delays(len(ranges))),
-                Return(caller, queue, ranges, undelivered=self._machine.version > versions.FIRST),
+                Ack(caller, queue, ranges, True),
+                Nack(caller, queue, ranges, True, rng.random() < 0.5, delays_ms=self._delays(len(ranges))),
+                Nack(caller, queue, ranges, undelivered=self._machine.version > versions.FIRST),
                 Discard(caller, queue, ranges),
             )
         )
@@ -265,7 +265,7 @@ class CommandLog:
         """Return a publish of a new session that is kept outside the log; other commands of it follow."""
         if self._machine.version > versions.FIRST:
             user, began_ms = self._rng.choice(USERS), self._machine.next_begin_ms()
-            caller = Caller(user, outside_consumer(self._rng.randbytes(RANDOM_BYTES), began_ms))
+            caller = Caller(user, external_consumer(self._rng.randbytes(RANDOM_BYTES), began_ms))
             self._callers = [caller, *self._callers][:8]
         return self._publish()
 

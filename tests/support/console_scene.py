@@ -105,7 +105,7 @@ def _build_follower(api: Api, member: int) -> ApiServer:
     log.is_leader = False
     log.membership = lambda: structs.replace(api.log.membership(), member=member)
     facts = replace(api.facts, certificates=_certificates(days=9 if member == 3 else 63))
-    parts = replace(api.parts, log=log, member_facts=lambda: facts)
+    parts = replace(api.parts, log=log, member_health_info=lambda: facts)
     return ApiServer(parts, host="127.0.0.1", port=0, reflection=False)
 
 

@@ -13,6 +13,7 @@ from sybline.replication.counters import Counters
 from sybline.replication.raft.node import CheckpointDistance, RaftNode
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     BootstrapAdmin,
     Caller,
@@ -20,7 +21,6 @@ from sybline.state_machine.commands import (
     DeclareQueue,
     Enqueue,
     OpenSession,
-    Settle,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Enqueued
@@ -130,7 +130,7 @@ class LoneBroker:
 
     def settle(self, positions: list[int]) -> None:
         """Acknowledge messages."""
-        self.apply(Settle(CALLER, QUEUE, ranges_of(positions), True))
+        self.apply(Ack(CALLER, QUEUE, ranges_of(positions), True))
 
     def body(self, position: int) -> bytes | None:
         """Read a body from the disk; None: its entry is gone."""

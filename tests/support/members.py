@@ -16,7 +16,7 @@ from sybline.errors import SyblineError
 from sybline.membership.configuration import (
     AddLearner,
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     MemberChange,
     Promote,
@@ -29,6 +29,7 @@ from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     BootstrapAdmin,
     Caller,
@@ -37,7 +38,6 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueRun,
     OpenSession,
-    Settle,
 )
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, SessionOpened
 from sybline.storage import threads
@@ -167,7 +167,7 @@ class Group:
         async def tried() -> bool:
             try:
                 await self.change(Promote(member))
-            except ChangeRefused as error:
+            except ChangeRejected as error:
                 if error.reason is not ChangeReason.NOT_CAUGHT_UP:
                     raise
                 return False
@@ -288,7 +288,7 @@ class Root:
         """Fetch and settle what the queue holds."""
         fetch = Checkout(self.caller, "q", 10_000, limits.MESSAGE_BYTES_MAX, 60_000)
         while positions := positions_of(await propose(member, fetch)):
-            await propose(member, Settle(self.caller, "q", ranges_of(positions), True))
+            await propose(member, Ack(self.caller, "q", ranges_of(positions), True))
 
 
 async def propose(member: Member, command: AnyCommand, *, deadline_s: float = DEADLINE_S) -> AnyReply:

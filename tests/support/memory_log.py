@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
-from sybline.replication.interface import AppliedHook, Companion, NoteHook, ReplicationStatus
-from sybline.replication.pressure import Shortage
+from sybline.replication.interface import AppliedHook, NoteHook, PiggybackSource, ReplicationStatus
+from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
@@ -37,15 +37,17 @@ class MemoryLog(MemoryMembership):
         self.has_leader = True
         self.quorum_confirmed = True
         self.is_removed = False
-        self.short: Shortage | None = None
+        self.short: ResourceAlarm | None = None
         self.leaders_answer: NoteHook = lambda _note: b""
         self.released = asyncio.Event()  # proposals wait for it
         self.released.set()
         self.disk_answers = asyncio.Event()  # bodies wait for it
         self.disk_answers.set()
         self._applied_hooks: list[AppliedHook] = []
-        self._companions: list[Companion] = []
-        self._replies: dict[int, asyncio.Future[AnyReply]] = {}  # of commands that accompany others, by index
+        self._companions: list[PiggybackSource] = []
+        self._replies: dict[
+            int, asyncio.Future[AnyReply]
+        ] = {}  # of commands that add_piggyback_source others, by index
         self._clock = clock
         self._payloads: dict[int, bytes] = {}
         self._last = 0
@@ -108,7 +110,7 @@ class MemoryLog(MemoryMembership):
         """Return whether a follower would ask to hear of commits at once."""
         return any(hook.is_awaited() for hook in self._applied_hooks)
 
-    def accompany(self, companion: Companion) -> None:
+    def add_piggyback_source(self, companion: PiggybackSource) -> None:
         """Let `companion` add commands right after each one that is proposed."""
         self._companions.append(companion)
 
@@ -144,7 +146,7 @@ class MemoryLog(MemoryMembership):
         """Return what the configuration says."""
         return self.configuration.voters_awaited
 
-    def shortage(self) -> Shortage | None:
+    def shortage(self) -> ResourceAlarm | None:
         """Return what the test said."""
         return self.short
 

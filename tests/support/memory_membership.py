@@ -11,7 +11,7 @@ from msgspec import structs
 from sybline.errors import NoLeader, SyblineError, Unreachable
 from sybline.membership.configuration import (
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     MemberChange,
     MemberInfo,
@@ -82,7 +82,7 @@ class MemoryMembership:
             raise self.refuse_next.pop(0)
         if expected_version != self.configuration.version:
             text = f"the configuration is at version {self.configuration.version}"
-            raise ChangeRefused(ChangeReason.VERSION, text)
+            raise ChangeRejected(ChangeReason.VERSION, text)
         self.configuration = changed(self.configuration, change)
         if self.lost_change is not None:
             lost, self.lost_change = self.lost_change, None

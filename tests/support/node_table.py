@@ -8,7 +8,7 @@ import pytest
 
 from sybline.membership.configuration import (
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     MemberChange,
     static_configuration,
@@ -140,7 +140,7 @@ def change(node: RaftNode, what: MemberChange, *, force: bool = False) -> list[C
 
 
 def reason(call: Callable[[], object]) -> ChangeReason:
-    with pytest.raises(ChangeRefused) as caught:
+    with pytest.raises(ChangeRejected) as caught:
         call()
     return caught.value.reason
 

@@ -14,6 +14,7 @@ from sybline.api.streams.publish_frame import join_rows
 from sybline.replication.calls import codec
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     AssignRole,
     BootstrapAdmin,
@@ -26,18 +27,26 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
+    Nack,
     OpenSession,
     PasswordHash,
     PositionRange,
     RaiseVersion,
-    Return,
-    Settle,
     Tick,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.read import QueueStats
-from sybline.state_machine.replies import AnyReply, CheckedOut, Done, Enqueued, Reason, Refused, SessionOpened, Settled
+from sybline.state_machine.replies import (
+    AckResult,
+    AnyReply,
+    CheckedOut,
+    Done,
+    Enqueued,
+    Reason,
+    Rejected,
+    SessionOpened,
+)
 from tests.support.checkpoints import restarted
 
 START_MS = 1_700_000_000_000
@@ -226,7 +235,7 @@ class Replicas:
 
     def settle(self, caller: Caller, queue: str, positions: Sequence[int]) -> AnyReply:
         """Acknowledge."""
-        return self.apply(Settle(caller, queue, ranges_of(positions), True))
+        return self.apply(Ack(caller, queue, ranges_of(positions), True))
 
     def give_back(
         self,
@@ -239,7 +248,7 @@ class Replicas:
     ) -> AnyReply:
         """Return with a failed attempt. `delays_ms`: of each position; these rise then."""
         ranges = tuple(PositionRange(position, 1) for position in positions) if delays_ms else ranges_of(positions)
-        return self.apply(Return(caller, queue, ranges, True, others_polling, delays_ms=tuple(delays_ms)))
+        return self.apply(Nack(caller, queue, ranges, True, others_polling, delays_ms=tuple(delays_ms)))
 
     def discard(self, caller: Caller, queue: str, positions: Sequence[int]) -> AnyReply:
         """Dead-letter at once."""
@@ -259,11 +268,11 @@ class Replicas:
 
 def reason_of(reply: AnyReply) -> Reason:
     """Return why a command was refused."""
-    assert isinstance(reply, Refused), reply
+    assert isinstance(reply, Rejected), reply
     return reply.reason
 
 
 def failures_of(reply: AnyReply) -> dict[int, Reason]:
     """Return why which positions could not be settled."""
-    assert isinstance(reply, Settled), reply
+    assert isinstance(reply, AckResult), reply
     return {failure.position + number: failure.reason for failure in reply.failed for number in range(failure.count)}

@@ -18,13 +18,13 @@ import structlog
 from starlette.types import ASGIApp
 
 from sybline import limits
-from sybline.api.context import ApiParts, CertificateInUse, MemberFacts
-from sybline.api.polls import PollMemory
+from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
+from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
-from sybline.config.common import SettingsInForce, tell_differences
+from sybline.config.common import EffectiveSettings, log_overridden_settings
 from sybline.config.loader import Loaded
 from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks
 from sybline.config.problems import ConfigError
@@ -32,10 +32,10 @@ from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
 from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
-from sybline.definitions.given_passwords import GivenPasswords
-from sybline.definitions.model import BadDefinitions
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.password_drift import PasswordDriftCheck
 from sybline.definitions.routes import definition_routes, describe_definitions
-from sybline.definitions.takeover import Takeover, load_definitions
+from sybline.definitions.startup import ConfigurationApplier, load_definitions
 from sybline.errors import DISK_ADVICE, REMOVED, FailStop
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
@@ -49,9 +49,9 @@ from sybline.telemetry.logging import set_level
 from sybline.telemetry.losses import log_losses, write_losses
 from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.unreadiness import UnreadinessLog
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.util.fail_stop import end_process, supervise
-from sybline.util.process import open_files_max, raise_open_files_limit, settle_memory
+from sybline.util.process import open_files_max, raise_open_files_limit, tune_memory
 
 if TYPE_CHECKING:
     from sybline.api.stored_sessions import StoredSessions
@@ -75,8 +75,8 @@ class MemberProcess:
         """Build the parts. This reads the certificates and the definitions file.
 
         Raises:
-            BadMaterial: the certificates cannot be used.
-            BadDefinitions: the definitions file cannot be used.
+            TlsFileError: the certificates cannot be used.
+            InvalidDefinitions: the definitions file cannot be used.
         """
         # The settings as of the start. Settings that may change while the member runs are read from `_live`.
         self._settings = settings = loaded.settings
@@ -91,7 +91,7 @@ class MemberProcess:
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=tuple(each.encode() for each in earlier.get("passwords.pepper", ())),
         )
-        polls = PollMemory(self._clock)
+        polls = RecentPolls(self._clock)
         self._member = Member(
             member_settings(
                 settings,
@@ -114,7 +114,7 @@ class MemberProcess:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.watch_settings(self._live)
         self._redis: FollowedStore | None = None
-        self._common = SettingsInForce(lambda: self._member.machine, lambda: self._live.effective)
+        self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
         self._rest_capacity = _fit_rest_connections(settings)
         self._api = self._build_api(polls)
@@ -122,14 +122,14 @@ class MemberProcess:
         self._http = self._build_http()
         self._rest_listener = self._build_rest_listener()
         definitions = load_definitions(settings.definitions_file)
-        self._takeover = Takeover(
+        self._takeover = ConfigurationApplier(
             self._member,
             machine=lambda: self._member.machine,
             settings=self._common,
             definitions=definitions,
-            answering=self._api.answer,
+            dispatch=self._api.dispatch,
         )
-        self._given_passwords = GivenPasswords(
+        self._given_passwords = PasswordDriftCheck(
             definitions, leads=self._is_leader, machine=lambda: self._member.machine, hasher=self._hasher
         )
         self._is_started = False
@@ -216,7 +216,7 @@ class MemberProcess:
             supervise(self._report_health(), name="health", die=end_process),
             supervise(self._takeover.follow(), name="configuration for the cluster", die=end_process),
             supervise(self._given_passwords.follow(), name="passwords of the definitions file", die=end_process),
-            supervise(tell_differences(self._list_overridden), name="differences of settings", die=end_process),
+            supervise(log_overridden_settings(self._list_overridden), name="differences of settings", die=end_process),
         ]
         log.info("member_ready", member=self._member.status().member)
         await self._administrator.compare()
@@ -309,7 +309,7 @@ class MemberProcess:
             outage_s=settings.sessions.outage_s,
         )
 
-    def _build_api(self, polls: PollMemory) -> ApiServer:
+    def _build_api(self, polls: RecentPolls) -> ApiServer:
         settings = self._settings
         return ApiServer(
             self._api_parts(polls),
@@ -321,9 +321,9 @@ class MemberProcess:
             reserved_files=self._rest_capacity * _count_rest_ports(settings),
         )
 
-    def _api_parts(self, polls: PollMemory) -> ApiParts:
+    def _api_parts(self, polls: RecentPolls) -> ApiContext:
         settings = self._settings
-        return ApiParts(
+        return ApiContext(
             log=self._member,
             machine=lambda: self._member.machine,
             cluster_id=settings.member.cluster_id,
@@ -333,7 +333,7 @@ class MemberProcess:
             clock=self._clock,
             metrics=self._metrics,
             settings=self._common,
-            member_facts=self._member_info,
+            member_health_info=self._member_info,
             election_s=settings.raft.election_timeout_s,
             first_admin=self._administrator.read,
             earlier_admin_passwords=self._administrator.earlier_passwords,
@@ -350,7 +350,7 @@ class MemberProcess:
     def _build_rest(self) -> RestApi:
         settings = self._settings
         return RestApi(
-            self._api.answer,
+            self._api.dispatch,
             origins=[origin.strip() for origin in settings.rest.origins.split(",")],
             needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
             request_bytes_max=self._api.request_bytes_max,
@@ -391,8 +391,8 @@ class MemberProcess:
         advice = "set listen.rest_port to serve it on another one" if port is None else f"use port {port}"
         return f"REST is not served on this port (rest.on_http_port is false): {advice}"
 
-    def _member_info(self) -> MemberFacts:
-        return MemberFacts(
+    def _member_info(self) -> MemberHealthInfo:
+        return MemberHealthInfo(
             version=version("sybline"),
             not_ready_because=self.ready(),
             log_bytes=self._member.log_bytes,
@@ -422,7 +422,7 @@ class MemberProcess:
     def _settings_changed(self, settings: Settings) -> None:
         """Pass new settings to the components that keep a copy."""
         set_level(settings.log.level)
-        self._member.judge_by(memory_and_disk_marks(settings.limits))
+        self._member.set_watermarks(memory_and_disk_marks(settings.limits))
 
 
 async def run(loaded: Loaded) -> int:
@@ -439,7 +439,7 @@ async def run(loaded: Loaded) -> int:
         member = MemberProcess(loaded)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
         await member.start()
-    settle_memory()
+    tune_memory()
     becoming_ready = asyncio.create_task(member.become_ready())
     stopping = asyncio.create_task(stop.wait())
     await asyncio.wait({becoming_ready, stopping}, return_when=asyncio.FIRST_COMPLETED)
@@ -499,7 +499,7 @@ def _reported() -> Iterator[None]:
     """Turn every error that a start may raise into a StartError of one line."""
     try:
         yield
-    except (CorruptData, DirectoryInUse, ConfigError, BadMaterial, BadDefinitions, FailStop, OSError) as error:
+    except (CorruptData, DirectoryInUse, ConfigError, TlsFileError, InvalidDefinitions, FailStop, OSError) as error:
         raise StartError(_one_line(error)) from error
 
 

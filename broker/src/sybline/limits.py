@@ -161,15 +161,17 @@ WRONG_PASSWORDS_KNOWN_MAX: Final = 8  # The most digests of wrong passwords that
 # --- Replication and storage ---
 PENDING_PROPOSAL_BYTES_MAX: Final = 64 * MIB  # The most bytes of pending proposals on a member (Z-1).
 FORWARDED_PER_PEER_MAX: Final = 10_000  # The most proposals and reads in flight from one member to the leader.
-REFUSED_RETRY_S: Final = 0.05  # The delay before a proposal or read that the leader rejected is retried.
+REJECTED_RETRY_S: Final = 0.05  # The delay before a proposal or read that the leader rejected is retried.
 ENTRY_BYTES_MAX: Final = BODY_BYTES_MAX + MESSAGE_OVERHEAD_BYTES + 64 * KIB  # The largest payload of a log entry.
 FRAME_BYTES_MAX: Final = ENTRY_BYTES_MAX + 64 * KIB  # The largest peer frame: an entry plus framing.
 APPEND_BYTES_MAX: Final = 1 * MIB  # The most bytes in one AppendEntries. A larger entry is sent alone.
 LARGE_ENTRY_BYTES_PER_S: Final = 25_000_000  # The assumed rate at which a large entry reaches a follower's disk.
 APPEND_ENTRIES_MAX: Final = 1_000  # The most entries in one AppendEntries.
-NEWS_S: Final = 0.02  # Commit notifications are batched for this long unless a caller at the follower waits.
+COMMIT_NOTICE_DELAY_S: Final = (
+    0.02  # Commit notifications are batched for this long unless a caller at the follower waits.
+)
 TIMER_S_MIN: Final = 0.001  # The shortest timer, because uvloop rounds timers to milliseconds.
-GATHER_S: Final = 0.012  # The longest linger for group commit on a busy member.
+GROUP_COMMIT_LINGER_S: Final = 0.012  # The longest linger for group commit on a busy member.
 WINDOW_ENTRIES_MAX: Final = 4_096  # The most entries in flight to one follower.
 WINDOW_BYTES_MAX: Final = 16 * MIB  # The most bytes in flight to one follower.
 # The most bytes buffered for the leader. Further proposals wait on the follower.
@@ -229,13 +231,13 @@ OPEN_FILES_RECOVERED_RATIO: Final = 0.85  # That warning clears below this fract
 # A leader with more unsynced log rejects commands, because its disk is slower than the others. At half of this it
 # transfers leadership.
 UNSYNCED_BYTES_MAX: Final = 128 * MIB
-HAND_OVER_AGAIN_S: Final = 30.0  # The shortest interval between two such leadership transfers.
+TRANSFER_COOLDOWN_S: Final = 30.0  # The shortest interval between two such leadership transfers.
 RESOURCES_INTERVAL_S: Final = 1.0  # Disk, memory and open files are measured at this interval.
 QUEUE_METRIC_SERIES_MAX: Final = 1_000  # The most queues with their own metric series.
 
 # --- Membership ---
 CAUGHT_UP_LAG_ENTRIES_MAX: Final = 1_000  # A member that lags by more entries has not caught up.
-TELL_REMOVED_S: Final = 10.0  # A removed member receives the log for at most this long, to learn of its removal.
+NOTIFY_REMOVED_S: Final = 10.0  # A removed member receives the log for at most this long, to learn of its removal.
 IDENTIFY_S: Final = 5.0  # A new member must prove its identity within this time.
 LEADER_CALLS_PER_PEER_MAX: Final = 64  # The most membership requests that one member may have in flight.
 LEADER_CALL_BYTES_MAX: Final = 64 * KIB  # The largest membership request or response. The status of all members fits.

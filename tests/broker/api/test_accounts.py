@@ -46,9 +46,7 @@ DOCUMENT = json.dumps({"role": "reader", "actions": {"GetMessages": "deny:q1,all
         ("UnassignRole", mq.UnassignRoleRequest(role="no-such-role", username="nobody")),
     ],
 )
-async def test_reg_a9_s5e_who_has_no_role_gets_the_same_denial_whatever_exists(
-    api: Api, method: str, request_: Any
-) -> None:
+async def test_who_has_no_role_gets_the_same_denial_whatever_exists(api: Api, method: str, request_: Any) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED") as info:
@@ -56,7 +54,7 @@ async def test_reg_a9_s5e_who_has_no_role_gets_the_same_denial_whatever_exists(
     assert info.value.details() == f"does not have permission to perform action {method}"
 
 
-async def test_reg_s5d_only_root_gives_root(api: Api) -> None:
+async def test_only_root_gives_root(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED", "perform action AssignRole on 'ROOT'"):
@@ -141,7 +139,7 @@ async def test_two_creations_at_once_have_one_winner(client: Client, other: Clie
     assert loser.details() == "username already taken"
 
 
-async def test_reg_a7_deletions_of_users(api: Api, client: Client, other: Client) -> None:
+async def test_deletions_of_users(api: Api, client: Client, other: Client) -> None:
     await api.add_user("ann", "CONSUMER")
     async with api.client("ann") as ann:
         await client.create_queue("q")
@@ -174,7 +172,7 @@ async def test_a_changed_password_counts_and_ends_the_other_sessions(api: Api, c
     await other.login(ADMIN, "new")
 
 
-async def test_reg_a2_a_wrong_old_password_changes_nothing(api: Api, client: Client) -> None:
+async def test_a_wrong_old_password_changes_nothing(api: Api, client: Client) -> None:
     before = api.log.machine.credential(ADMIN)
     with refused("UNAUTHENTICATED", WRONG):
         await client.call("ChangePassword", change("wrong", "new"))
@@ -182,7 +180,7 @@ async def test_reg_a2_a_wrong_old_password_changes_nothing(api: Api, client: Cli
     assert api.metrics.failed_logins == 1
 
 
-async def test_reg_a2_of_two_changes_at_once_one_wins(
+async def test_of_two_changes_at_once_one_wins(
     api: Api, client: Client, other: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other change is committed after this one has compared the old password."""
@@ -260,7 +258,7 @@ async def test_old_passwords_guessed_together_are_slowed_down_too(client: Client
     assert codes.count("UNAUTHENTICATED") == limits.FAILED_LOGINS_PER_MINUTE
 
 
-async def test_reg_a8_nobody_changes_the_password_of_another(api: Api, client: Client) -> None:
+async def test_nobody_changes_the_password_of_another(api: Api, client: Client) -> None:
     await api.add_user("ann")
     with refused("PERMISSION_DENIED", "password of another user cannot be changed"):
         await client.call("ChangePassword", change(ADMIN_PASSWORD, "stolen", "ann"))
@@ -298,7 +296,7 @@ async def test_a_user_deleted_meanwhile_has_no_password_to_change(api: Api) -> N
 
 
 # --- roles ---
-async def test_reg_s5a_a_role_of_a_document_denies_and_allows(api: Api, client: Client) -> None:
+async def test_a_role_of_a_document_denies_and_allows(api: Api, client: Client) -> None:
     for name in ("q1", "q2"):
         await client.create_queue(name)
     for _ in range(2):
@@ -371,7 +369,7 @@ async def test_a_malformed_role_document_is_refused_in_the_known_words(
         await client.call("CreateRole", mq.CreateRoleRequest(role=document))
 
 
-async def test_reg_s8a_a_huge_role_document_is_refused_by_a_named_limit(client: Client) -> None:
+async def test_a_huge_role_document_is_refused_by_a_named_limit(client: Client) -> None:
     with refused("INVALID_ARGUMENT", "role document of 70000 bytes exceeds the limit of 65536"):
         await client.call("CreateRole", mq.CreateRoleRequest(role="x" * 70_000))
 

@@ -73,7 +73,7 @@ def test_a_run_is_delivered_in_order() -> None:
     assert [body for _, body in got] == [b"bb", b"cc", b"dd"]
 
 
-def test_reg_r11_bodies_of_all_byte_values_come_back_byte_for_byte() -> None:
+def test_bodies_of_all_byte_values_come_back_byte_for_byte() -> None:
     bodies = [bytes(range(256)), "§".encode(), b"\n\n", b"\x00"]
     entries = Entries()
     entries.add(1, bodies)

@@ -10,7 +10,7 @@ import pytest
 from sybline.api import consumer_reports
 from sybline.api.consumer_reports import ConsumerInfo, ReportedConsumers, query_note, read_response, report_notes
 from sybline.api.consumers import POLLER_IDLE_S
-from sybline.api.polls import PollMemory
+from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.api.streams.consume import LEASE_MS
 from sybline.replication.raft.messages import NOTE_BYTES_MAX
@@ -40,7 +40,7 @@ async def at_follower(api: Api) -> AsyncIterator[Client]:
     log.propose, log.leaders_answer = api.log.propose, lambda note: api.polls.on_note(note)
     log.status = lambda: replace(api.log.status(), member=2, role="follower")
     server = ApiServer(
-        replace(api.parts, log=log, polls=PollMemory(api.clock)), host="127.0.0.1", port=0, reflection=False
+        replace(api.parts, log=log, polls=RecentPolls(api.clock)), host="127.0.0.1", port=0, reflection=False
     )
     await server.start()
     client = await logged_in(f"127.0.0.1:{server.port}", ADMIN, ADMIN_PASSWORD)

@@ -20,7 +20,7 @@ from sybline.api.convert import (
     one_message,
     read_batch,
 )
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.replication.calls.codec import encode_request
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueRun, PositionRange
 from sybline.state_machine.queues.leasing import encoded_bytes
@@ -198,5 +198,5 @@ def test_a_message_is_encoded_as_protobuf_does_and_as_long_as_the_checkout_count
     assert len(encoded) == encoded_bytes(size)
 
 
-def test_reg_w6_the_largest_body_fits_into_an_answer() -> None:
+def test_the_largest_body_fits_into_an_answer() -> None:
     assert encoded_bytes(limits.BODY_BYTES_DEFAULT) <= limits.MESSAGE_BYTES_MAX

@@ -143,7 +143,7 @@ async def test_fields_of_a_later_version_are_ignored(client: Client) -> None:
     assert await raw(client, "CreateQueue")(request) == b"\x08\x01"
 
 
-async def test_reg_s1_unknown_methods_are_unimplemented(client: Client) -> None:
+async def test_unknown_methods_are_unimplemented(client: Client) -> None:
     for path in ("/MQ.MQEndpoints/Nothing", "/auth.Session/PropagateSession", "/a/b"):
         with pytest.raises(grpc.aio.AioRpcError) as info:
             await client.channel.unary_unary(path)(b"", timeout=60)
@@ -176,7 +176,7 @@ async def test_z4_a_body_above_what_grpc_takes_at_once_is_refused_for_good_and_t
 
 # --- answers ---
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
-async def test_reg_w5_a_failure_is_never_ok_with_status_false(api: Api, client: Client, method: str) -> None:
+async def test_a_failure_is_never_ok_with_status_false(api: Api, client: Client, method: str) -> None:
     api.log.error = OutcomeUnknown("who knows")
     with pytest.raises(grpc.aio.AioRpcError) as info:
         await client.call(method, METHODS[method])
@@ -184,9 +184,7 @@ async def test_reg_w5_a_failure_is_never_ok_with_status_false(api: Api, client: 
 
 
 @pytest.mark.parametrize("method", WITH_SESSION)
-async def test_reg_w10_without_a_leader_every_call_says_so_in_the_known_words(
-    api: Api, client: Client, method: str
-) -> None:
+async def test_without_a_leader_every_call_says_so_in_the_known_words(api: Api, client: Client, method: str) -> None:
     api.log.error = NoLeader("transport: Error while dialing dial tcp")
     with refused("UNAVAILABLE", NO_LEADER) as info:
         await client.call(method, METHODS[method])
@@ -218,7 +216,7 @@ async def test_a_lost_reply_is_an_unknown_outcome_and_a_repeat_is_ok(api: Api, c
     await client.create_queue("q")
 
 
-async def test_reg_r9_a_bug_is_an_answer_with_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
+async def test_a_bug_is_an_answer_with_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
     api.log.error = ZeroDivisionError("secrets of the broker")
     with refused("INTERNAL", "internal error of this member") as info:
         await client.create_queue("q")
@@ -231,7 +229,7 @@ async def test_reg_r9_a_bug_is_an_answer_with_a_constant_text_and_is_counted(api
 
 @pytest.mark.parametrize("text", RESERVED)
 @pytest.mark.parametrize("code", ["a", "\n"])
-async def test_reg_w2_a_name_in_a_failed_call_never_speaks_for_the_broker(client: Client, text: str, code: str) -> None:
+async def test_a_name_in_a_failed_call_never_speaks_for_the_broker(client: Client, text: str, code: str) -> None:
     calls = [
         ("SubmitMessage", mq_pb2.MessageInfo(routingKey=text + code, data=b"a")),
         ("GetMessages", mq_pb2.RequestMessageData(queueName=text + code, amount=1)),
@@ -300,7 +298,7 @@ async def test_a_call_whose_client_leaves_is_counted_and_its_command_stays(api: 
 
 
 # --- counts ---
-async def test_reg_k9_refused_calls_are_counted_with_their_code(api: Api, client: Client) -> None:
+async def test_refused_calls_are_counted_with_their_code(api: Api, client: Client) -> None:
     async with Client(api.address) as stranger:
         with refused("UNAUTHENTICATED"):
             await stranger.publish("q", b"a")

@@ -6,18 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.api.error_texts import (
+from sybline.api.errors import (
     NO_LEADER_TEXT,
     NO_SESSION_TEXT,
     RESERVED_TEXTS,
     WITHHELD,
     Word,
     build_text,
+    call_error,
     escape,
     no_leader,
     no_session,
     quote,
-    refuse,
 )
 
 around = st.text(max_size=20)
@@ -43,9 +43,7 @@ def assert_is_a_text(text: str) -> None:
 
 
 @given(st.lists(values, max_size=30), st.sampled_from(["{}", "no {} ", "'{}', ", "transport: {}"]))
-def test_reg_w2_no_text_has_a_reserved_part_a_second_line_or_more_than_a_kibibyte(
-    chosen: list[str | int], piece: str
-) -> None:
+def test_no_text_has_a_reserved_part_a_second_line_or_more_than_a_kibibyte(chosen: list[str | int], piece: str) -> None:
     assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))
 
 
@@ -59,7 +57,7 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
 
 @given(names)
 def test_facts_for_programs_keep_the_same_rules(name: str) -> None:
-    error = refuse("NOT_FOUND", "nothing", reason="R", facts={"name": name, "count": 3})
+    error = call_error("NOT_FOUND", "nothing", reason="R", facts={"name": name, "count": 3})
     assert_is_a_text(error.facts["name"])
     assert error.facts["count"] == "3"
 

@@ -16,7 +16,7 @@ from sybline.state_machine.commands import (
     Checkout,
     DeclareQueue,
     DeleteQueue,
-    Return,
+    Nack,
     SetQueueAccess,
     UnassignRole,
 )
@@ -87,7 +87,7 @@ async def test_a_caller_that_leaves_before_its_answer_gives_the_messages_back(
     fetch.cancel()
     await wait_for(lambda: api.metrics.handled[GET_MESSAGES, "CANCELLED"], what="the end of the call")
     api.log.released.set()
-    await wait_for(lambda: isinstance(api.log.proposed[-1], Return), what="the return")
+    await wait_for(lambda: isinstance(api.log.proposed[-1], Nack), what="the return")
     assert [body for _, body in await other.fetch(queue)] == [b"a", b"b"]
     stats = api.log.machine.queue(queue)
     assert stats is not None
@@ -211,9 +211,7 @@ async def test_a_poll_of_an_unknown_queue_is_not_remembered(api: Api, client: Cl
     assert len(api.polls) == 0
 
 
-async def test_reg_w9_a_nack_goes_to_another_poller_and_back_to_a_lone_one(
-    client: Client, other: Client, queue: str
-) -> None:
+async def test_a_nack_goes_to_another_poller_and_back_to_a_lone_one(client: Client, other: Client, queue: str) -> None:
     await client.publish(queue, b"a")
     [(message_id, _)] = await client.fetch(queue)
     await client.nack(queue, message_id)
@@ -241,7 +239,7 @@ async def test_who_nacked_all_there_is_polls_without_log_entries_until_it_is_ser
     assert await client.fetch(queue) == [(message_id, b"a")]
 
 
-async def test_reg_w9_a_follower_asks_the_leader_who_polls(api: Api, client: Client, queue: str) -> None:
+async def test_a_follower_asks_the_leader_who_polls(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"a")
     [(message_id, _)] = await client.fetch(queue)
     consumer = api.log.proposed[-1].caller.consumer
@@ -255,7 +253,7 @@ async def test_reg_w9_a_follower_asks_the_leader_who_polls(api: Api, client: Cli
 
 
 # --- answers ---
-async def test_reg_w1_answers_are_not_compressed_for_who_echoes_the_servers_offer(client: Client, queue: str) -> None:
+async def test_answers_are_not_compressed_for_who_echoes_the_servers_offer(client: Client, queue: str) -> None:
     await client.publish(queue, bytes(20_000))
     request = mq_pb2.RequestMessageData(queueName=queue, amount=1).SerializeToString()
     answer = await raw_unary(client.address, GET_MESSAGES, request, [*client.metadata, ECHO, ECHO])
@@ -263,7 +261,7 @@ async def test_reg_w1_answers_are_not_compressed_for_who_echoes_the_servers_offe
     assert mq_pb2.MessageCollection.FromString(answer.message).messages[0].data == bytes(20_000)
 
 
-async def test_reg_w6_an_answer_of_exactly_the_limit_passes_and_one_more_byte_waits(client: Client, queue: str) -> None:
+async def test_an_answer_of_exactly_the_limit_passes_and_one_more_byte_waits(client: Client, queue: str) -> None:
     """Two messages that fill 4,194,304 encoded bytes; a third of one byte finds no room."""
     answer = mq_pb2.MessageCollection()
     size = 2_000_000
@@ -284,7 +282,7 @@ async def test_reg_w6_an_answer_of_exactly_the_limit_passes_and_one_more_byte_wa
     assert [body for _, body in await client.fetch(queue)] == [b"x"]
 
 
-async def test_reg_q21_large_messages_come_in_answers_that_fit(client: Client, queue: str) -> None:
+async def test_large_messages_come_in_answers_that_fit(client: Client, queue: str) -> None:
     for number in range(6):
         await client.publish(queue, bytes([number]) * 1_000_000)
     seen: list[int] = []
@@ -321,7 +319,7 @@ async def test_a_disk_that_hangs_ends_a_fetch_with_its_deadline(
     with refused("DEADLINE_EXCEEDED", "the outcome of the call is unknown"):
         await client.fetch(queue)
     api.log.disk_answers.set()
-    await wait_for(lambda: isinstance(api.log.proposed[-1], Return), what="the return")
+    await wait_for(lambda: isinstance(api.log.proposed[-1], Nack), what="the return")
     assert [body for _, body in await client.fetch(queue)] == [b"a"], "it was given back"
 
 

@@ -14,7 +14,7 @@ from sybline.errors import DeadlinePassed, NoLeader, NotProposed, OutcomeUnknown
 from sybline.membership.configuration import (
     AddLearner,
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Promote,
     Remove,
     UpdateAddress,
@@ -22,7 +22,7 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.calls.stop_verdict import StopReason
 from sybline.replication.interface import MemberIdentity
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine import versions
 from sybline.state_machine.commands import UnassignRole
 from sybline.v1 import admin_pb2 as pb
@@ -206,7 +206,7 @@ async def test_the_status_tells_what_is_wrong(api: Api, call: Call) -> None:
     api.facts = replace(
         api.facts, not_ready_because="no leader is known", short_of=("disk",), certificates=certificates
     )
-    api.log.short = Shortage(2, Resource.DISK)
+    api.log.short = ResourceAlarm(2, Resource.DISK)
     api.log.configuration = without(api.log.configuration, 1)
     api.log.is_removed = True
     status = await call("MemberStatus", pb.MemberStatusRequest())
@@ -324,7 +324,7 @@ CODES = {
 
 @pytest.mark.parametrize("reason", ChangeReason)
 async def test_a_refused_change_says_why_in_code_text_and_details(api: Api, call: Call, reason: ChangeReason) -> None:
-    api.log.change_error = ChangeRefused(reason, "because of the moon")
+    api.log.change_error = ChangeRejected(reason, "because of the moon")
     with refused(CODES[reason], "because of the moon") as info:
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=4))
     details = details_of(info.value)

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from sybline.api.piggyback import PiggybackedAcks
-from sybline.state_machine.commands import AnyCommand, Caller, Settle, Tick
+from sybline.state_machine.commands import Ack, AnyCommand, Caller, Tick
 from sybline.state_machine.replies import AnyReply, Done
 
-ANSWER = Settle(Caller("ann", b"c" * 16), "orders", (), batch=True)
+ANSWER = Ack(Caller("ann", b"c" * 16), "orders", (), batch=True)
 
 
 class FakeLog:

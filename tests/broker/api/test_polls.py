@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.api.polls import PollMemory, PollReports, is_yes, poll_note, poll_query_note
+from sybline.api.polls import PollReports, RecentPolls, is_yes, poll_note, poll_query_note
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
@@ -16,18 +16,18 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture
-def polls(clock: ManualClock) -> PollMemory:
-    return PollMemory(clock)
+def polls(clock: ManualClock) -> RecentPolls:
+    return RecentPolls(clock)
 
 
-def test_a_lone_session_is_told_that_nobody_else_polls(polls: PollMemory) -> None:
+def test_a_lone_session_is_told_that_nobody_else_polls(polls: RecentPolls) -> None:
     for _ in range(3):
         polls.note("q", ONE)
     assert not polls.others_poll("q", ONE)
     assert not polls.others_poll("another", ONE)
 
 
-def test_another_session_counts_in_either_order(polls: PollMemory) -> None:
+def test_another_session_counts_in_either_order(polls: RecentPolls) -> None:
     polls.note("q", ONE)
     polls.note("q", TWO)
     assert polls.others_poll("q", ONE)
@@ -37,7 +37,7 @@ def test_another_session_counts_in_either_order(polls: PollMemory) -> None:
     assert polls.others_poll("q", ONE)
 
 
-def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: PollMemory, clock: ManualClock) -> None:
+def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: RecentPolls, clock: ManualClock) -> None:
     polls.note("q", TWO)
     clock.now_s += REMEMBERED_S
     polls.note("q", ONE)
@@ -47,7 +47,7 @@ def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: PollMemory, cl
     assert polls.others_poll("q", TWO)
 
 
-def test_members_tell_and_ask_by_notes(polls: PollMemory) -> None:
+def test_members_tell_and_ask_by_notes(polls: RecentPolls) -> None:
     assert polls.on_note(poll_note("größe", TWO)) == b""
     assert is_yes(polls.on_note(poll_query_note("größe", ONE)))
     assert not is_yes(polls.on_note(poll_query_note("größe", TWO)))
@@ -55,11 +55,11 @@ def test_members_tell_and_ask_by_notes(polls: PollMemory) -> None:
 
 
 @pytest.mark.parametrize("note", [b"", b"P", b"X" + ONE + b"q", b"P" + ONE + b"\xff", b"A"])
-def test_a_note_that_is_none_harms_nobody(polls: PollMemory, note: bytes) -> None:
+def test_a_note_that_is_none_harms_nobody(polls: RecentPolls, note: bytes) -> None:
     assert not is_yes(polls.on_note(note))
 
 
-def test_the_memory_is_bounded(polls: PollMemory) -> None:
+def test_the_memory_is_bounded(polls: RecentPolls) -> None:
     for number in range(limits.QUEUES_MAX + 5):
         polls.note(f"q{number}", ONE)
     assert len(polls) == limits.QUEUES_MAX

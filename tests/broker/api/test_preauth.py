@@ -8,7 +8,7 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from sybline import limits
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls
 from tests.support.api_server import Api, serving_api
 from tests.support.client import Client

@@ -10,7 +10,7 @@ import pytest
 
 from sybline import limits
 from sybline.api.streams.publish import PublishStream
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.commands import EnqueueFrame
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
@@ -92,7 +92,7 @@ async def test_a_malformed_frame_ends_the_stream_with_what_is_wrong(
 
 
 async def test_a_stream_waits_for_room_on_the_disks_by_ending_with_a_reason(api: Api, client: Client) -> None:
-    api.log.short = Shortage(2, Resource.DISK)
+    api.log.short = ResourceAlarm(2, Resource.DISK)
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, b"x"))
         assert await publish.fails_with() == (grpc.StatusCode.RESOURCE_EXHAUSTED, "disk is almost full on member 2")

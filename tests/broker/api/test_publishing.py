@@ -8,10 +8,10 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.api.call import Call
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.api.gate import Gate
 from sybline.api.legacy.publish import PublishMethods
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.commands import AssignRole, Enqueue, EnqueueRun
 from sybline.v1 import admin_pb2, admin_pb2_grpc, mq_pb2, streams_pb2, streams_pb2_grpc
 from tests.support.api_server import Api
@@ -56,7 +56,7 @@ async def test_an_empty_batch_is_ok_and_writes_nothing(api: Api, client: Client)
     assert len(api.log.proposed) == before
 
 
-async def test_reg_w6_the_largest_body_passes_there_and_back(client: Client, queue: str) -> None:
+async def test_the_largest_body_passes_there_and_back(client: Client, queue: str) -> None:
     body = b"x" * BODY_MAX
     await client.publish(queue, body)
     assert await client.drain(queue) == [body]
@@ -137,7 +137,7 @@ async def test_a_right_granted_elsewhere_a_moment_ago_counts_here(api: Api, clie
         await ann.publish(queue, b"a")
 
 
-async def test_reg_q14_an_unknown_key_refuses_the_batch_and_up_to_ten_are_named(client: Client, queue: str) -> None:
+async def test_an_unknown_key_refuses_the_batch_and_up_to_ten_are_named(client: Client, queue: str) -> None:
     with refused("NOT_FOUND", "routing key does not exist: 'k0', 'k1'") as info:
         await client.publish_batch([(queue, b"a"), *((f"k{n}", b"b") for n in range(12))])
     assert "'k9'" in (info.value.details() or "")
@@ -183,7 +183,7 @@ async def test_z5_a_shortage_refuses_publishes_and_nothing_else(
     api: Api, client: Client, queue: str, resource: Resource, text: str
 ) -> None:
     await client.publish(queue, b"a")
-    api.log.short = Shortage(2, resource)
+    api.log.short = ResourceAlarm(2, resource)
     for publish in (lambda: client.publish(queue, b"b"), lambda: client.publish_batch([(queue, b"b")])):
         with refused("RESOURCE_EXHAUSTED", text):
             await publish()
@@ -197,7 +197,7 @@ async def test_z5_a_shortage_refuses_publishes_and_nothing_else(
 
 async def test_in_a_shortage_a_repeat_is_ok_and_writes_nothing(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"a", idempotency_key="one")
-    api.log.short = Shortage(2, Resource.DISK)
+    api.log.short = ResourceAlarm(2, Resource.DISK)
     before = len(api.log.proposed)
     await client.publish(queue, b"a", idempotency_key="one")
     with refused("ALREADY_EXISTS", "idempotency key 'one' was used for other content"):
@@ -209,7 +209,7 @@ async def test_in_a_shortage_a_repeat_is_ok_and_writes_nothing(api: Api, client:
 
 async def test_who_may_not_publish_is_told_nothing_of_shortages(api: Api, queue: str) -> None:
     await api.add_user("ann")
-    api.log.short = Shortage(2, Resource.DISK)
+    api.log.short = ResourceAlarm(2, Resource.DISK)
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED"):
             await ann.publish(queue, b"a")

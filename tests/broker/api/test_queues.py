@@ -25,7 +25,7 @@ async def test_a_request_of_the_first_release_has_no_limit_and_no_dead_letters(a
     assert (command.retry_limit, command.dead_letter) == (0, False)
 
 
-async def test_reg_q19_a_repeated_creation_is_ok_and_a_different_one_says_how(client: Client) -> None:
+async def test_a_repeated_creation_is_ok_and_a_different_one_says_how(client: Client) -> None:
     for _ in range(2):
         await client.create_queue("q", size=7)
     text = "failed to create new queue: 'q' exists with size 7, asked for 8"

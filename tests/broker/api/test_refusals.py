@@ -2,10 +2,10 @@
 
 import pytest
 
-import sybline.api.refusals as refusals
-from sybline.api.error_texts import RESERVED_TEXTS
-from sybline.api.refusals import batch_ack_error, encode_details, refusal
-from sybline.state_machine.replies import Reason, Refused, SettleFailure
+import sybline.api.error_mapping as refusals
+from sybline.api.error_mapping import batch_ack_error, encode_details, rejection_error
+from sybline.api.errors import RESERVED_TEXTS
+from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 UUID = "6f1a2b3c-0000-0000-0000-00000000002a"
 # reason: (subject, values, code, text)
@@ -94,14 +94,14 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
 @pytest.mark.parametrize("reason", list(Reason))
 def test_every_reason_has_its_code_and_text(reason: Reason) -> None:
     subject, values, code, text = EXPECTED[reason]
-    error = refusal(Refused(reason, subject, values))
+    error = rejection_error(Rejected(reason, subject, values))
     assert (error.code, error.text) == (code, text)
     assert error.reason
 
 
 @pytest.mark.parametrize("reason", list(Reason))
 @pytest.mark.parametrize("name", [*RESERVED_TEXTS, "a\nb" * 200, "ü" * 500])
-def test_reg_w2_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) -> None:
+def test_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) -> None:
     _, values, _, _ = EXPECTED[reason]
     told = tuple(name if isinstance(value, str) else value for value in values)
     if reason is Reason.QUEUE_EXISTS:
@@ -109,7 +109,7 @@ def test_reg_w2_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name
     subject = name if reason not in (Reason.LIMIT, Reason.INTERNAL) else "queues"
     if reason is Reason.FORBIDDEN:
         told = values  # an action is a word of ours
-    error = refusal(Refused(reason, subject, told))
+    error = rejection_error(Rejected(reason, subject, told))
     assert "\n" not in error.text
     assert len(error.text.encode()) <= 1024
     assert len(encode_details(error)) <= 4096
@@ -118,19 +118,19 @@ def test_reg_w2_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name
 
 
 def test_a_difference_of_names_is_quoted_and_one_of_values_is_not() -> None:
-    by_key = refusal(Refused(Reason.QUEUE_EXISTS, "q", ("routingKey", "k", "l")))
-    by_flag = refusal(Refused(Reason.QUEUE_EXISTS, "q", ("hasDLQueue", "true", "false")))
+    by_key = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("routingKey", "k", "l")))
+    by_flag = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("hasDLQueue", "true", "false")))
     assert by_key.text.endswith("exists with routingKey 'k', asked for 'l'")
     assert by_flag.text.endswith("exists with hasDLQueue true, asked for false")
 
 
 def test_what_passes_by_itself_tells_when_to_retry() -> None:
-    assert refusal(Refused(Reason.QUEUE_FULL, "q", (1, 1, 1))).retry_after_s == 1.0
-    assert refusal(Refused(Reason.QUEUE_NOT_FOUND, "q")).retry_after_s is None
+    assert rejection_error(Rejected(Reason.QUEUE_FULL, "q", (1, 1, 1))).retry_after_s == 1.0
+    assert rejection_error(Rejected(Reason.QUEUE_NOT_FOUND, "q")).retry_after_s is None
 
 
-def test_reg_w11_a_failed_batch_names_ten_ids_and_counts_all_by_cause() -> None:
-    failures = (SettleFailure(0, 9_000, Reason.MESSAGE_NOT_FOUND), SettleFailure(1 << 20, 1_000, Reason.LEASE_LOST))
+def test_a_failed_batch_names_ten_ids_and_counts_all_by_cause() -> None:
+    failures = (AckFailure(0, 9_000, Reason.MESSAGE_NOT_FOUND), AckFailure(1 << 20, 1_000, Reason.LEASE_LOST))
     error = batch_ack_error(failures, [UUID] * refusals.FAILED_IDS_SHOWN_MAX, 10_000)
     assert error.code == "FAILED_PRECONDITION"
     assert error.text.startswith(f"10000 of 10000 ids could not be settled: {UUID}, ")
@@ -145,13 +145,13 @@ def test_a_denial_without_an_object_names_the_action_only() -> None:
 
 
 def test_a_producer_that_is_forgotten_is_told_to_begin_anew() -> None:
-    error = refusal(Refused(Reason.FRAME_MISSING, values=(0, 7)))
+    error = rejection_error(Rejected(Reason.FRAME_MISSING, values=(0, 7)))
     text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
     assert (error.code, error.text) == ("ABORTED", text)
 
 
 def test_messages_that_an_empty_queue_could_not_take_are_not_tried_again() -> None:
-    error = refusal(Refused(Reason.QUEUE_BYTES_FULL, "q", (100, 0, 200)))
+    error = rejection_error(Rejected(Reason.QUEUE_BYTES_FULL, "q", (100, 0, 200)))
     text = "messages of 200 bytes exceed the size of queue 'q', which is 100 bytes"
     assert (error.code, error.reason, error.text) == ("FAILED_PRECONDITION", "BATCH_NEVER_FITS", text)
     assert error.retry_after_s is None

@@ -52,7 +52,7 @@ async def reflected(channel: grpc.aio.Channel) -> list[str]:
 
 
 # --- listening ---
-async def test_reg_k2_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
+async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
     taken = ApiServer(api.parts, host="127.0.0.1", port=api.server.port, reflection=False)
     with pytest.raises(OSError, match=f"127.0.0.1:{api.server.port}"):
         await taken.start()

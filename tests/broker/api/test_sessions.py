@@ -51,7 +51,7 @@ async def stranger(api: Api) -> AsyncIterator[Client]:
         yield client
 
 
-async def test_reg_w8_a_login_answers_with_exactly_two_keys(stranger: Client) -> None:
+async def test_a_login_answers_with_exactly_two_keys(stranger: Client) -> None:
     call = stranger.stub.Login(mq_pb2.Credentials(username=ADMIN, password=ADMIN_PASSWORD))
     assert (await call).status
     assert [key for key, _ in await call.initial_metadata()] == ["username", "syb-token"]
@@ -96,7 +96,7 @@ async def test_unknown_users_and_wrong_passwords_are_not_told_apart(
     assert not any(isinstance(command, OpenSession) for command in api.log.proposed)
 
 
-async def test_reg_s6a_guessing_is_slowed_down_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
+async def test_guessing_is_slowed_down_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
     for name in (ADMIN, "nobody"):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
@@ -278,7 +278,7 @@ async def test_each_login_is_a_session_of_its_own(client: Client, other: Client)
 
 
 # --- resume ---
-async def test_reg_a6_a_login_with_the_older_pair_goes_on_with_its_leases(client: Client) -> None:
+async def test_a_login_with_the_older_pair_goes_on_with_its_leases(client: Client) -> None:
     await client.create_queue("q")
     await client.publish("q", b"a")
     held = await client.fetch("q")
@@ -290,7 +290,7 @@ async def test_reg_a6_a_login_with_the_older_pair_goes_on_with_its_leases(client
     await client.ack("q", held[0][0])
 
 
-async def test_reg_w3_an_expired_token_still_speaks_after_a_resume(api: Api, client: Client) -> None:
+async def test_an_expired_token_still_speaks_after_a_resume(api: Api, client: Client) -> None:
     await client.create_queue("q", retry_limit=9)
     await client.publish_batch([("q", b"a"), ("q", b"b")])
     api.log.advance(TOKEN_S - LEASE_S / 2)
@@ -330,7 +330,7 @@ async def test_a_pair_that_does_not_belong_together_resumes_nothing(client: Clie
 
 
 # --- logout ---
-async def test_reg_a1a_a_logout_ends_this_session_and_no_other(client: Client, other: Client) -> None:
+async def test_a_logout_ends_this_session_and_no_other(client: Client, other: Client) -> None:
     await client.create_queue("q", retry_limit=1)
     await client.publish("q", b"a")
     await client.fetch("q")
@@ -358,7 +358,7 @@ async def test_the_leader_says_so_only_while_a_quorum_does(api: Api, stranger: C
     assert not await stranger.is_leader()
 
 
-async def test_reg_w7_without_a_leader_the_answer_is_ok_and_no(
+async def test_without_a_leader_the_answer_is_ok_and_no(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked_s: list[float] = []
@@ -418,7 +418,7 @@ async def test_old_clients_connect_through_one_address_for_all_members(*, is_sha
 
 
 # --- overload ---
-async def test_reg_s8b_more_logins_than_can_be_hashed_are_refused_at_once(
+async def test_more_logins_than_can_be_hashed_are_refused_at_once(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PASSWORD_HASH_QUEUE_MAX", 0)

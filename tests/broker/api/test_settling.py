@@ -6,7 +6,7 @@ import pytest
 
 from sybline import limits
 from sybline.api.convert import MessageIds
-from sybline.state_machine.commands import PositionRange, Return, Settle
+from sybline.state_machine.commands import Ack, Nack, PositionRange
 from sybline.v1 import mq_pb2
 from tests.support.api_server import CLUSTER_ID, LEASE_S, Api
 from tests.support.client import Client
@@ -48,8 +48,8 @@ async def test_a_batch_is_one_command_of_ranges(api: Api, client: Client, queue:
     await client.batch_ack(queue, [ids[2], ids[0], ids[1], ids[0]])
     first = int.from_bytes(ids[0].removeprefix(MessageIds(CLUSTER_ID).tag), "big")
     settled, returned = api.log.proposed[-1], api.log.proposed[-3]
-    assert isinstance(settled, Settle)
-    assert isinstance(returned, Return)
+    assert isinstance(settled, Ack)
+    assert isinstance(returned, Nack)
     assert settled.ranges == returned.ranges == (PositionRange(first, 3),)
     assert (settled.batch, returned.batch) == (True, True)
 
@@ -97,7 +97,7 @@ async def test_permission_comes_before_everything_that_exists(
                 await getattr(ann, method)(name, ids)
 
 
-async def test_reg_q20_a_repeated_ack_or_nack_is_ok(client: Client, queue: str) -> None:
+async def test_a_repeated_ack_or_nack_is_ok(client: Client, queue: str) -> None:
     one, two, _ = await ids_of(client, queue)
     for _ in range(2):
         await client.ack(queue, one)
@@ -114,7 +114,7 @@ async def test_the_former_holder_may_answer_after_its_lease(api: Api, client: Cl
 
 
 # --- batches with failures ---
-async def test_reg_q3a_what_can_be_settled_is_and_the_rest_is_named(client: Client, other: Client, queue: str) -> None:
+async def test_what_can_be_settled_is_and_the_rest_is_named(client: Client, other: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     await client.publish(queue, b"d")
     [held_by_other] = await ids_of(other, queue)
@@ -130,7 +130,7 @@ async def test_reg_q3a_what_can_be_settled_is_and_the_rest_is_named(client: Clie
     await other.ack(queue, held_by_other)
 
 
-async def test_reg_q6b_a_session_that_holds_nothing_returns_nothing(client: Client, other: Client, queue: str) -> None:
+async def test_a_session_that_holds_nothing_returns_nothing(client: Client, other: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     with refused("FAILED_PRECONDITION", "3 of 3 ids could not be settled"):
         await other.batch_nack(queue, ids)
@@ -142,7 +142,7 @@ async def test_duplicates_count_once(client: Client, queue: str) -> None:
         await client.batch_ack(queue, [FOREIGN, NEVER, FOREIGN, NEVER])
 
 
-async def test_reg_w11_many_bad_ids_give_a_short_text_and_the_true_status(client: Client, queue: str) -> None:
+async def test_many_bad_ids_give_a_short_text_and_the_true_status(client: Client, queue: str) -> None:
     ids = [number.to_bytes(16, "big") for number in range(limits.BATCH_IDS_MAX)]
     with refused("FAILED_PRECONDITION", "10000 of 10000 ids could not be settled: ") as info:
         await client.batch_ack(queue, ids)

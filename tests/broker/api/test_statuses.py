@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.api.error_texts import CallError, refuse
-from sybline.api.refusals import code_of, describe, encode_details
+from sybline.api.error_mapping import code_of, describe, encode_details
+from sybline.api.errors import CallError, call_error
 from sybline.api.validation import invalid
 from sybline.errors import (
     Behind,
@@ -32,7 +32,7 @@ def sent(error: CallError) -> dict[str, Any]:
 
 
 def test_every_error_says_its_reason_and_domain() -> None:
-    [(kind, info)] = sent(refuse("NOT_FOUND", "gone", reason="R", facts={"n": 1})).items()
+    [(kind, info)] = sent(call_error("NOT_FOUND", "gone", reason="R", facts={"n": 1})).items()
     assert kind == "ErrorInfo"
     assert (info.reason, info.domain, dict(info.metadata)) == ("R", "sybline", {"n": "1"})
 
@@ -44,13 +44,13 @@ def test_a_malformed_field_is_named() -> None:
 
 
 def test_a_retry_delay_is_told() -> None:
-    error = refuse("UNAVAILABLE", "later", reason="R", retry_after_s=1.5)
+    error = call_error("UNAVAILABLE", "later", reason="R", retry_after_s=1.5)
     assert sent(error)["RetryInfo"].retry_delay.ToMilliseconds() == 1500
 
 
 @given(st.text(max_size=500), st.dictionaries(st.sampled_from("abcdef"), st.text(max_size=200)))
 def test_details_are_never_above_four_kibibytes(name: str, facts: dict[str, str]) -> None:
-    error = refuse(
+    error = call_error(
         "INVALID_ARGUMENT",
         "{}" * 20,
         *[name] * 20,

@@ -15,7 +15,7 @@ from sybline.auth.session_store import StoreOptions
 from sybline.client.access import Access
 from sybline.client.connection import Connection
 from sybline.client.errors import Unavailable
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, admin_pb2, mq_pb2
 from tests.support.api_server import OUTAGE_S, TOKEN_S, Api, serving_api
@@ -251,6 +251,6 @@ async def test_logout_needs_no_redis(tmp_path: Path) -> None:
                 await client.create_queue("q")
             command = api.log.proposed[-1]
             assert isinstance(command, CloseSession)
-            assert is_outside(command.caller.consumer)
+            assert is_external(command.caller.consumer)
     finally:
         redis.stop()

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from sybline import limits
 from sybline.api import validation
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.v1 import mq_pb2 as mq
 
 ID = b"i" * 16
@@ -248,7 +248,7 @@ def test_a_list_of_ids_is_checked_to_the_last() -> None:
     assert info.value.field == "ids[2]"
 
 
-def test_reg_s8a_a_million_ids_are_refused_by_a_named_limit() -> None:
+def test_a_million_ids_are_refused_by_a_named_limit() -> None:
     with pytest.raises(CallError, match="number of ids 1000000 exceeds the limit of 10000"):
         check_ids([ID] * 1_000_000)
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api.error_texts import build_text
+from sybline.api.errors import build_text
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
 from sybline.state_machine.actions import ADMIN_ACTIONS, Action
 from sybline.state_machine.commands import Permission

@@ -27,7 +27,7 @@ from sybline.errors import (
 from sybline.membership.configuration import (
     AddLearner,
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Promote,
     Remove,
     with_learner,
@@ -243,10 +243,10 @@ async def test_add_says_how_to_go_on_when_the_learner_takes_too_long(api: Api, m
 async def test_add_goes_on_while_others_change_the_configuration(api: Api, run: Run) -> None:
     """The promotion looks again; a version that is stale by then is no reason to give up."""
     refusals = [
-        ChangeRefused(ChangeReason.ALREADY_MEMBER, "it is there"),
-        ChangeRefused(ChangeReason.VERSION, "stale"),
-        ChangeRefused(ChangeReason.NOT_CAUGHT_UP, "not yet"),
-        ChangeRefused(ChangeReason.PENDING, "busy"),
+        ChangeRejected(ChangeReason.ALREADY_MEMBER, "it is there"),
+        ChangeRejected(ChangeReason.VERSION, "stale"),
+        ChangeRejected(ChangeReason.NOT_CAUGHT_UP, "not yet"),
+        ChangeRejected(ChangeReason.PENDING, "busy"),
     ]
     await run("add", NEW, "--learner")
     api.log.refuse_next = refusals
@@ -293,7 +293,7 @@ async def test_a_change_whose_answer_was_lost_counts_as_made_once(api: Api, run:
 
 
 async def test_a_change_is_sent_again_while_there_is_no_leader(api: Api, run: Run) -> None:
-    api.log.refuse_next = [NoLeader("x"), ChangeRefused(ChangeReason.PENDING, "busy")]
+    api.log.refuse_next = [NoLeader("x"), ChangeRejected(ChangeReason.PENDING, "busy")]
     assert await run("remove", "3") == 0
     assert len(api.log.changes) == 3
 

@@ -16,7 +16,7 @@ from sybline.cli.profiles import ProfileError, read_profile
 from sybline.config import ConfigError, load_settings
 from sybline.definitions.changes import compare
 from sybline.definitions.file import parse_text
-from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.definitions.model import Definitions, InvalidDefinitions
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.client import logged_in
@@ -144,7 +144,7 @@ def test_a_password_on_the_command_line_is_not_repeated(line: str, capsys: pytes
     "user", ["hunter2", "{password: hunter2}", "{password:hunter2}", "{password_hash: [hunter2]}", "{roles: hunter2}"]
 )
 def test_a_misplaced_password_in_a_file_is_not_repeated(user: str, tmp_path: Path) -> None:
-    with pytest.raises(BadDefinitions) as caught:
+    with pytest.raises(InvalidDefinitions) as caught:
         parse_text("file", f"users: {{shop: {user}}}".encode(), bytes)
     (tmp_path / "member.yaml").write_text(f"redis: {user.replace('password:', 'pasword:')}")
     with pytest.raises(ConfigError) as caught_too:

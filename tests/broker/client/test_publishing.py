@@ -11,7 +11,7 @@ import pytest
 
 import sybline
 from sybline import limits
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.server import ApiServer
 from sybline.api.streams import publish as publish_stream
 from sybline.client import publisher
@@ -306,7 +306,7 @@ async def test_the_body_limit_is_that_of_the_cluster_and_a_larger_message_fails_
     if end_of_stream == "by an old member":
         monkeypatch.setattr(publish_stream, "_is_single_message", lambda _, size: size < most + limits.KIB)
     elif end_of_stream == "by gRPC":
-        monkeypatch.setattr(ApiParts, "read_bytes_max", most + limits.KIB)
+        monkeypatch.setattr(ApiContext, "read_bytes_max", most + limits.KIB)
     async with serving_api(body_bytes_max=most) as api, connect(api) as broker:
         await broker.create_queue("q")
         with pytest.raises(sybline.BatchPublishError) as raised:

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.api.context import SettingSource, WrongSetting
+from sybline.api.context import InvalidSetting, SettingSource
 from sybline.config import check_tree, common
-from sybline.config.common import COMMON_KEYS, SettingsInForce, check_value
+from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
 from sybline.state_machine import versions
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings
-from sybline.state_machine.replies import Done, Reason, Refused
+from sybline.state_machine.replies import Done, Reason, Rejected
 from tests.support.replicas import Replicas
 
 
@@ -22,7 +22,7 @@ class Member:
 
     def __init__(self, replicas: Replicas, **queues: Any) -> None:
         self.configure(**queues)
-        self.settings = SettingsInForce(lambda: replicas.machine, lambda: self._own)
+        self.settings = EffectiveSettings(lambda: replicas.machine, lambda: self._own)
 
     def configure(self, **queues: Any) -> None:
         """Change its file."""
@@ -81,7 +81,7 @@ async def test_what_is_not_in_force_is_logged_at_the_start_and_when_a_change_las
         return looks.pop(0)
 
     with capture_logs() as lines, contextlib.suppress(asyncio.CancelledError):
-        await common.tell_differences(find)
+        await common.log_overridden_settings(find)
     assert [(line["event"], line.get("differences")) for line in lines] == [
         ("settings_outweighed", ["a"]),
         ("settings_outweighed", ["b"]),
@@ -106,7 +106,7 @@ def test_only_a_user_that_may_manage_the_cluster_sets_settings() -> None:
     replicas = Replicas()
     ann = replicas.user("ann", "PRODUCER")
     values = (("queues.lease_s", "5"),)
-    refused = Refused(Reason.FORBIDDEN, "", (Action.MANAGE_CLUSTER.value,))
+    refused = Rejected(Reason.FORBIDDEN, "", (Action.MANAGE_CLUSTER.value,))
     assert replicas.apply(ChooseSettings(ann, values, ())) == refused
     assert replicas.apply(ChooseSettings(replicas.root, values, ())) == Done()
     assert replicas.apply(ChooseSettings(replicas.root, values, ())) == Done(changed=False)
@@ -126,7 +126,7 @@ def test_only_a_user_that_may_manage_the_cluster_sets_settings() -> None:
 def test_a_value_is_stored_in_one_way_or_refused_with_what_is_allowed(name: str, text: str, stored: str | None) -> None:
     assert name in COMMON_KEYS
     if stored is None:
-        with pytest.raises(WrongSetting, match=f"{name}: .* is not allowed; allowed: "):
+        with pytest.raises(InvalidSetting, match=f"{name}: .* is not allowed; allowed: "):
             check_value(name, text)
     else:
         assert check_value(name, text) == stored

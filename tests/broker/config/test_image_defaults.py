@@ -7,8 +7,8 @@ import pytest
 
 from sybline.config import KEYS, ConfigError, Loaded, load_settings
 from sybline.config.compat import stored_paths
+from sybline.config.compat.original_names import NAMES
 from sybline.config.compat.stored_paths import MEMBER_FILES
-from sybline.config.original_names import NAMES
 from sybline.config.sources import DEFAULT_PREFIX
 from sybline.membership.configuration import static_configuration
 from sybline.storage.data_directory import DataDirectory

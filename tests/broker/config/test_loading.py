@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from sybline.client.broker import URL_VARIABLE
 from sybline.config import ConfigError, Loaded, load_settings
-from sybline.config.original_names import NAMES
+from sybline.config.compat.original_names import NAMES
 from sybline.config.settings import KEYS, show_setting, value_of
 
 ENOUGH = {"SYBLINE_MEMBER__BOOTSTRAP": "true", "RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
@@ -34,7 +34,7 @@ def write(tmp_path: Path, text: str) -> Path:
     return path
 
 
-def test_reg_k1_the_client_port_is_2221_whatever_the_member_id_is() -> None:
+def test_the_client_port_is_2221_whatever_the_member_id_is() -> None:
     settings = load({**ENOUGH, "RAFT_NODE_ID": "3"}).settings
     assert (settings.member.id, settings.listen.grpc_port) == (3, 2221)
 

@@ -7,8 +7,8 @@ import pytest
 
 from sybline.auth.session_store import StoreOptions
 from sybline.config import ConfigError, Loaded, load_settings
+from sybline.config.compat.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
 from sybline.config.loader import PLAIN_TEXT_WARNING
-from sybline.config.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
 from sybline.config.redis_options import store_options
 from sybline.config.settings import show_setting, value_of
 
@@ -160,7 +160,7 @@ def test_a_member_that_lists_its_peers_needs_its_own_number() -> None:
     assert load({**unnumbered, "SYBLINE_MEMBER__PEERS": "2=b"}).settings.member.id is None
 
 
-def test_reg_k7_empty_nodes_make_a_cluster_of_one() -> None:
+def test_empty_nodes_make_a_cluster_of_one() -> None:
     assert load({**ENOUGH, "NODES": "", "ADDRESSES": ""}).settings.member.peers == {}
 
 
@@ -203,7 +203,7 @@ def test_a_member_with_a_number_of_earlier_versions_begins_a_cluster_by_default(
 
 
 # --- Kubernetes ---
-def test_reg_k3_eleven_replicas_know_each_other_by_ordinal() -> None:
+def test_eleven_replicas_know_each_other_by_ordinal() -> None:
     for ordinal in range(11):
         member = load({**POD, "HOSTNAME": f"broker-a-{ordinal}"}).settings.member
         assert member.id == ordinal + 1

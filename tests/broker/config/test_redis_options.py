@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from sybline.auth.session_store import StoredSession, StoreUnreachable
 from sybline.config import load_settings
 from sybline.config.redis_options import FollowedStore, store_options
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from tests.support.certificates import Authority, write_material
 from tests.support.ports import free_port
 from tests.support.redis_server import RedisServer
@@ -34,7 +34,7 @@ def test_files_that_cannot_be_used_are_named_with_their_key_and_the_reason(tmp_p
 
     def said(**files: str) -> str:
         given = {f"SYBLINE_REDIS__{key.upper()}": str(tmp_path / name) for key, name in files.items()}
-        with pytest.raises(BadMaterial) as error:
+        with pytest.raises(TlsFileError) as error:
             store_options(load_settings(None, {**SETTINGS, **given}).settings)
         return str(error.value)
 

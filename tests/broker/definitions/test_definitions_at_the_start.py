@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from sybline.cli.main import main
-from sybline.definitions import takeover
-from sybline.definitions.model import BadDefinitions
-from sybline.definitions.takeover import load_definitions
+from sybline.definitions import startup as takeover
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.startup import load_definitions
 
 GOOD = "queues: {orders: {dead_letters: true}}\nroles: {clerk: {GetMessages: {allow: ['orders*']}}}"
 
@@ -36,7 +36,7 @@ def file(tmp_path: Path) -> Path:
 )
 def test_what_no_cluster_could_have_is_refused_with_its_place(file: Path, content: str, text: str) -> None:
     file.write_text(content)
-    with pytest.raises(BadDefinitions) as refused:
+    with pytest.raises(InvalidDefinitions) as refused:
         load_definitions(file)
     assert str(refused.value).startswith((f"{file}: ", f"{file} line 1: "))
     assert text in str(refused.value)

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from sybline.auth.password_hash_text import write_password_hash
-from sybline.definitions import given_passwords
-from sybline.definitions.given_passwords import GivenPasswords
-from sybline.definitions.takeover import load_definitions
+from sybline.definitions import password_drift as given_passwords
+from sybline.definitions.password_drift import PasswordDriftCheck
+from sybline.definitions.startup import load_definitions
 from sybline.state_machine.commands import SetPassword
 from tests.support.api_server import serving_api
 from tests.support.waiting import HANG_S, wait_for
@@ -29,7 +29,7 @@ async def test_the_leader_says_whose_password_file_is_not_in_force(
             "users: {shop: {password_file: shop.txt}, gone: {password_file: shop.txt}, ann: {}, "
             f"bob: {{password_hash: '{write_password_hash(bob.password)}'}}}}"
         )
-        passwords = GivenPasswords(
+        passwords = PasswordDriftCheck(
             load_definitions(definitions),
             leads=lambda: api.log.is_leader,
             machine=lambda: api.log.machine,

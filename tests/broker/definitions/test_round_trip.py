@@ -10,13 +10,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.cli.output import CommandResult, _format
-from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.file import parse_text
+from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
-from sybline.definitions.own_client import OwnClient
+from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.state_machine.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.commands import OpenSession
 from sybline.v1 import accounts_pb2 as accounts
@@ -112,8 +112,8 @@ STEPS = st.one_of(
 )
 
 
-def log_in(api: Api, name: str) -> OwnClient:
-    client = OwnClient(api.server.answer, source="test")
+def log_in(api: Api, name: str) -> InProcessClient:
+    client = InProcessClient(api.server.dispatch, source="test")
     epoch = api.log.machine.credential(name).epoch
     api.log.apply(OpenSession(name, epoch, hash_token(client.token), new_consumer(), 10**9))
     return client

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from sybline.config.common import SettingsInForce
-from sybline.definitions import takeover
-from sybline.definitions.takeover import DefinitionsFile, Takeover, load_definitions
+from sybline.config.common import EffectiveSettings
+from sybline.definitions import startup as takeover
+from sybline.definitions.startup import ConfigurationApplier, DefinitionsFile, load_definitions
 from sybline.replication.interface import ReplicationStatus
 from sybline.state_machine.commands import AdoptSettings, DeleteQueue
 from sybline.state_machine.machine import StateMachine
@@ -33,13 +33,13 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DefinitionsFile:
     return loaded
 
 
-def build(api: Api, file: DefinitionsFile, machine: StateMachine | None = None) -> Takeover:
-    return Takeover(
+def build(api: Api, file: DefinitionsFile, machine: StateMachine | None = None) -> ConfigurationApplier:
+    return ConfigurationApplier(
         api.log,
         machine=lambda: machine or api.log.machine,
-        settings=SettingsInForce(lambda: api.log.machine, lambda: api.settings),
+        settings=EffectiveSettings(lambda: api.log.machine, lambda: api.settings),
         definitions=file,
-        answering=api.server.answer,
+        dispatch=api.server.dispatch,
     )
 
 

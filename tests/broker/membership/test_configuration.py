@@ -10,7 +10,7 @@ from sybline.membership.configuration import (
     NO_MEMBERS,
     AddLearner,
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     ConfigurationHistory,
     MemberChange,
@@ -40,7 +40,7 @@ CHANGES: st.SearchStrategy[MemberChange] = st.one_of(
 
 
 def reason_of(configuration: Configuration, change: MemberChange) -> ChangeReason:
-    with pytest.raises(ChangeRefused) as caught:
+    with pytest.raises(ChangeRejected) as caught:
         changed(configuration, change)
     return caught.value.reason
 
@@ -57,7 +57,7 @@ def test_majorities_before_and_after_any_change_have_a_member_in_common(changes:
     for change in changes:
         try:
             after = changed(before, change)
-        except ChangeRefused:
+        except ChangeRejected:
             continue
         assert after.version == before.version + 1
         assert after.voters
@@ -101,7 +101,7 @@ def test_a_promotion_needs_a_learner_that_is_heard_and_lacks_little() -> None:
     most = limits.CAUGHT_UP_LAG_ENTRIES_MAX
     check_promotion(4, lag_entries=most, heard_age_s=1.0, heard_s=1.0)
     for lag, age_s in ((most + 1, 0.0), (0, 1.1), (0, float("inf"))):
-        with pytest.raises(ChangeRefused) as caught:
+        with pytest.raises(ChangeRejected) as caught:
             check_promotion(4, lag_entries=lag, heard_age_s=age_s, heard_s=1.0)
         assert caught.value.reason is ChangeReason.NOT_CAUGHT_UP
 
@@ -109,7 +109,7 @@ def test_a_promotion_needs_a_learner_that_is_heard_and_lacks_little() -> None:
 def test_a_change_leaves_a_quorum_of_fit_voters() -> None:
     after = static_configuration((1, 2, 3))
     check_quorum(after, {1, 3, 9})
-    with pytest.raises(ChangeRefused, match="1 of the 3 voters") as caught:
+    with pytest.raises(ChangeRejected, match="1 of the 3 voters") as caught:
         check_quorum(after, {1, 9})
     assert caught.value.reason is ChangeReason.WOULD_BREAK_QUORUM
 

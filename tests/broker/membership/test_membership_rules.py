@@ -281,7 +281,7 @@ def test_a_removed_member_that_does_not_listen_is_dropped_in_time() -> None:
     leader = table.nodes[1]
     change(leader, Remove(3))
     table.exchange(1, 2)
-    table.clock.jumped_s += limits.TELL_REMOVED_S
+    table.clock.jumped_s += limits.NOTIFY_REMOVED_S
     table.beat(1, 2)
     assert leader.leaving == frozenset()
 

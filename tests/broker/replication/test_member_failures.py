@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.errors import DISK_ADVICE, DiskFull, FailStop, OutcomeUnknown, SyblineError
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin
@@ -109,7 +109,7 @@ async def test_a_member_that_was_away_for_long_gets_a_checkpoint(tmp_path: Path)
         member = group.running[away]
         await group.leader()
         await group.equal_states()
-        assert member.counters.images_installed >= 1, "a slow one is followed by the next"
+        assert member.counters.snapshots_installed >= 1, "a slow one is followed by the next"
         assert durations.checkpoints
         assert decode_command(member.payload(kept)) == root.message(b"still in the queue")
         await root.publish(member)
@@ -146,7 +146,7 @@ async def test_a_caller_that_waits_during_an_install_gets_the_reply_in_the_check
         group.running[number_of(member)] = member
         monkeypatch.undo()
         assert isinstance(await outcome(waiting), Enqueued)
-        assert member.counters.images_installed >= 1, "a slow one is followed by the next"
+        assert member.counters.snapshots_installed >= 1, "a slow one is followed by the next"
         await group.equal_states()
 
 
@@ -166,7 +166,7 @@ async def test_publishes_are_refused_in_the_name_of_the_member_whose_disk_is_ful
         low = number_of(leader)
         members = list(group.running.values())
         full.add(f"test-{low}")
-        full_disk = Shortage(low, Resource.DISK)
+        full_disk = ResourceAlarm(low, Resource.DISK)
         await until(lambda: all(m.shortage() == full_disk for m in members), "all name it")
         assert await leader.transfer_leadership(deadline_s=DEADLINE_S)
         await group.leader()
@@ -192,7 +192,7 @@ async def test_a_full_log_takes_commands_while_there_is_room_and_refuses_them_un
         refusal = await outcome(asyncio.create_task(propose(member, ADMIN)))
         assert isinstance(refusal, DiskFull)
         assert refusal.member == 1
-        await until(lambda: member.shortage() == Shortage(1, Resource.DISK), "it is known")
+        await until(lambda: member.shortage() == ResourceAlarm(1, Resource.DISK), "it is known")
         monkeypatch.undo()
         await until(lambda: member.shortage() is None, "there is room again")
         assert await propose(member, ADMIN) == Done(changed=False)

@@ -9,7 +9,7 @@ import pytest
 
 from sybline import limits
 from sybline.errors import NoLeader, Unreachable
-from sybline.membership.configuration import AddLearner, ChangeReason, ChangeRefused, Promote, Remove, UpdateAddress
+from sybline.membership.configuration import AddLearner, ChangeReason, ChangeRejected, Promote, Remove, UpdateAddress
 from sybline.replication.peers import transport as transport_module
 from tests.support.members import BRISK, DEADLINE_S, Group, Root, messages, number_of, running
 from tests.support.ports import free_port
@@ -17,7 +17,7 @@ from tests.support.waiting import wait_for
 
 
 async def refused(call: "asyncio.Future[object] | object", reason: ChangeReason) -> None:
-    with pytest.raises(ChangeRefused) as caught:
+    with pytest.raises(ChangeRejected) as caught:
         await call
     assert caught.value.reason is reason, caught.value.text
 
@@ -194,7 +194,7 @@ async def test_two_clusters_of_one_name_refuse_each_other(tmp_path: Path) -> Non
         stranger = ours.build(3)  # a member of the other cluster, at the address of our third member
         await stranger.start()
         try:
-            await wait_for(lambda: stranger.counters.handshakes_refused > 2, what="refused", deadline_s=DEADLINE_S)
+            await wait_for(lambda: stranger.counters.handshakes_rejected > 2, what="refused", deadline_s=DEADLINE_S)
             assert not await stranger.wait_for_leader(deadline_s=0.5)
             assert {m.status().term for m in ours.running.values()} == terms
         finally:

@@ -1,7 +1,7 @@
 """When members are so short of disk or memory that publishes must be refused (Z-5)."""
 
 from sybline import limits
-from sybline.replication.pressure import Marks, Pressure, Resource, Shortage
+from sybline.replication.pressure import Marks, Pressure, Resource, ResourceAlarm
 
 GIB = 1024 * limits.MIB
 DISK, MEMORY = frozenset({Resource.DISK}), frozenset({Resource.MEMORY})
@@ -42,7 +42,7 @@ def test_memory_recovers_only_well_below_the_mark() -> None:
 def test_a_leader_that_is_short_blocks_publishes() -> None:
     pressure = three()
     pressure.reported(2, MEMORY)
-    assert pressure.shortage(leader=2) == Shortage(2, Resource.MEMORY)
+    assert pressure.shortage(leader=2) == ResourceAlarm(2, Resource.MEMORY)
     assert pressure.shortage(leader=1) is None
     assert pressure.shortage(leader=None) is None
 
@@ -51,7 +51,7 @@ def test_a_majority_that_cannot_take_more_blocks_publishes_whatever_each_lacks()
     pressure = three()
     pressure.reported(2, MEMORY)
     pressure.reported(3, DISK)
-    assert pressure.shortage(leader=1) == Shortage(2, Resource.MEMORY)
+    assert pressure.shortage(leader=1) == ResourceAlarm(2, Resource.MEMORY)
     pressure.reported(3, NOTHING)
     assert pressure.shortage(leader=1) is None
 
@@ -59,7 +59,7 @@ def test_a_majority_that_cannot_take_more_blocks_publishes_whatever_each_lacks()
 def test_a_member_that_lacks_both_is_named_for_its_disk() -> None:
     pressure = three()
     pressure.reported(1, MEMORY | DISK)
-    assert pressure.shortage(leader=1) == Shortage(1, Resource.DISK)
+    assert pressure.shortage(leader=1) == ResourceAlarm(1, Resource.DISK)
     assert pressure.short_of(1) == MEMORY | DISK
 
 

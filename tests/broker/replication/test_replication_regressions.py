@@ -28,7 +28,7 @@ from tests.support.waiting import wait_for
 CALLS = 2_000
 
 
-async def test_reg_b1_each_of_thousands_of_concurrent_calls_gets_its_own_reply(tmp_path: Path) -> None:
+async def test_each_of_thousands_of_concurrent_calls_gets_its_own_reply(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
@@ -85,7 +85,7 @@ def build_node(journal: Journal, sent: list[tuple[int, RaftMessage]]) -> RaftNod
     return node
 
 
-def test_reg_r5a_a_member_restarted_between_two_elections_of_a_term_votes_once() -> None:
+def test_a_member_restarted_between_two_elections_of_a_term_votes_once() -> None:
     disk, sent = SimulatedDisk(random.Random(1)), []
     node = build_node(journal_on(disk, first=static_configuration((1, 2, 3))), sent)
     node.receive(2, RequestVote(term=7, last=0, last_term=0, transfer=False))
@@ -99,7 +99,7 @@ def test_reg_r5a_a_member_restarted_between_two_elections_of_a_term_votes_once()
         assert sent == [(3, VoteReply(7, granted=False)), (2, VoteReply(7, granted=True))]
 
 
-def test_reg_r10_the_last_of_several_terms_and_votes_is_there_after_a_restart() -> None:
+def test_the_last_of_several_terms_and_votes_is_there_after_a_restart() -> None:
     disk = SimulatedDisk(random.Random(1))
     journal = journal_on(disk)
     for term, vote in ((1, 1), (2, None), (2, 3), (9, 2)):
@@ -109,7 +109,7 @@ def test_reg_r10_the_last_of_several_terms_and_votes_is_there_after_a_restart() 
         assert (journal.current_term, journal.voted_for) == (term, vote)
 
 
-async def test_reg_r3_committed_entries_never_change_while_the_leader_does(tmp_path: Path) -> None:
+async def test_committed_entries_never_change_while_the_leader_does(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
@@ -149,7 +149,7 @@ async def test_reg_r3_committed_entries_never_change_while_the_leader_does(tmp_p
                 assert decode_command(member.payload(index)) == root.message(body)
 
 
-async def test_reg_r7b_a_member_catches_up_during_live_writes_strictly_in_log_order(
+async def test_a_member_catches_up_during_live_writes_strictly_in_log_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path)) as group:
@@ -165,7 +165,7 @@ async def test_reg_r7b_a_member_catches_up_during_live_writes_strictly_in_log_or
         await asyncio.gather(*live)
         await group.equal_states()
         assert {messages(member) for member in group.running.values()} == {600}
-        assert group.running[away].counters.images_installed == 0
+        assert group.running[away].counters.snapshots_installed == 0
         late = applied[id(state_of(group.running[away]))]
         assert len(late) >= 300
         assert late == sorted(set(late))  # with a gap where a new leader began

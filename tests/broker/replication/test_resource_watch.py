@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.replication import resource_watch
-from sybline.replication.pressure import Marks, Pressure, Resource, Shortage
+from sybline.replication.pressure import Marks, Pressure, Resource, ResourceAlarm
 from sybline.replication.resource_watch import BURST_BYTES, OPEN_FILES, ResourceUse, ResourceWatch
 from tests.support.waiting import HANG_S
 
@@ -74,7 +74,7 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     monkeypatch.setattr(resource_watch, "resident_bytes", lambda: _told(machine.resident_bytes))
     monkeypatch.setattr(resource_watch, "open_files", lambda: _told(machine.open_files))
     monkeypatch.setattr(resource_watch, "open_files_max", lambda: 100)
-    monkeypatch.setattr(resource_watch, "give_back_memory", machine.give_back)
+    monkeypatch.setattr(resource_watch, "release_free_memory", machine.give_back)
     return Bench(machine)
 
 
@@ -86,7 +86,7 @@ async def test_a_member_with_enough_of_everything_says_nothing_and_tells_so(benc
 
 
 async def test_the_heap_gives_memory_back_after_a_burst_and_not_while_it_lasts(bench: Bench) -> None:
-    bench.watch.judge_by(replace(MARKS, memory_high_bytes=100 * BURST_BYTES))
+    bench.watch.set_watermarks(replace(MARKS, memory_high_bytes=100 * BURST_BYTES))
     trims = []
     for used in (1, 2, 4, 4, 3, 3, 3, 5, 5, 5):  # in bursts
         bench.machine.resident_bytes = used * BURST_BYTES
@@ -117,7 +117,7 @@ async def test_a_full_disk_is_logged_when_it_begins_and_when_it_ends(bench: Benc
     assert await bench.events() == [("resource_short", "disk")]
     assert await bench.events() == []
     assert bench.told[-1] == {Resource.DISK}
-    assert bench.pressure.shortage(MEMBER) == Shortage(MEMBER, Resource.DISK)
+    assert bench.pressure.shortage(MEMBER) == ResourceAlarm(MEMBER, Resource.DISK)
     bench.machine.free_bytes = 105
     assert await bench.events() == []
     bench.machine.free_bytes = 111
@@ -164,6 +164,6 @@ async def test_few_files_left_are_warned_about_and_refuse_nothing(bench: Bench) 
 
 async def test_other_marks_count_from_the_next_look_on(bench: Bench) -> None:
     await bench.watch.measure()
-    bench.watch.judge_by(Marks(disk_low_bytes=600, disk_low_ratio=0.9, memory_high_bytes=400))
+    bench.watch.set_watermarks(Marks(disk_low_bytes=600, disk_low_ratio=0.9, memory_high_bytes=400))
     assert sorted(await bench.events()) == [("resource_short", "disk"), ("resource_short", "memory")]
     assert bench.watch.use.disk_low_mark_bytes == 600

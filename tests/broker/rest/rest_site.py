@@ -98,7 +98,7 @@ class Site:
 async def serving_rest(*, capacity: int = 100) -> AsyncIterator[Site]:
     async with serving_api(body_bytes_max=BODY_BYTES_MAX) as api:
         rest = RestApi(
-            api.server.answer,
+            api.server.dispatch,
             origins=["*"],
             request_bytes_max=api.server.request_bytes_max,
             more=definition_routes,

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from starlette.requests import Request
 
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.rest.calls import HttpCall
-from sybline.state_machine.commands import Checkout, Return
+from sybline.state_machine.commands import Checkout, Nack
 from sybline.v1 import mq_pb2
 from tests.broker.rest.rest_site import Site
 from tests.support.connections import dialled
@@ -26,7 +26,7 @@ def generic_long_poll(site: Site, queue: str) -> bytes:
 
 async def wait_until_requeued(site: Site) -> None:
     proposed = site.api.log.proposed
-    await wait_for(lambda: any(isinstance(each, Return) and each.undelivered for each in proposed), what="a requeue")
+    await wait_for(lambda: any(isinstance(each, Nack) and each.undelivered for each in proposed), what="a requeue")
     assert await site.counts("orders") == (1, 0)
 
 
@@ -63,7 +63,7 @@ async def test_a_message_whose_caller_leaves_just_before_the_response_is_requeue
         return {"type": "http.disconnect"}
 
     async def answer_and_leave(path: str, context: Any) -> bytes | CallError:
-        response = await site.api.server.answer(path, context)
+        response = await site.api.server.dispatch(path, context)
         has_left.set()
         return response
 
@@ -72,7 +72,7 @@ async def test_a_message_whose_caller_leaves_just_before_the_response_is_requeue
     )
     call = HttpCall(request, mq_pb2.RequestMessageData(queueName="orders", amount=1).SerializeToString())
     with pytest.raises(CallError, match="CANCELLED"):
-        await call.answer(answer_and_leave, "/MQ.MQEndpoints/GetMessages")
+        await call.execute(answer_and_leave, "/MQ.MQEndpoints/GetMessages")
     await wait_until_requeued(site)
 
 

@@ -91,7 +91,7 @@ async def test_a_wrong_password_is_reported_in_the_originals_words(site: Site) -
     assert (refused.status, refused.data) == (401, {"message": "invalid credentials provided"})
 
 
-async def test_reg_a3_what_is_shown_during_writes_is_whole(site: Site) -> None:
+async def test_what_is_shown_during_writes_is_whole(site: Site) -> None:
     async def create(number: int) -> None:
         queue = {"routingKey": f"key-{number}", "name": f"queue-{number}", "size": 10}
         assert (await site.ask("POST", "/queue/create", queue)).status == 201
@@ -106,14 +106,14 @@ async def test_reg_a3_what_is_shown_during_writes_is_whole(site: Site) -> None:
         assert all(row["queues"] == [row["key"].replace("key", "queue")] for row in answer.data)
 
 
-async def test_reg_a10_an_id_that_is_none_is_a_wrong_request_and_names_in_paths_are_decoded(site: Site) -> None:
+async def test_an_id_that_is_none_is_a_wrong_request_and_names_in_paths_are_decoded(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "a/b%c", "name": "q", "size": 10})
     refused = await site.ask("PUT", "/queue/ack", {"id": "x", "queue": "q"})
     assert (refused.status, refused.data["field"]) == (400, "id")
     assert (await site.ask("GET", "/info/routing/a%2Fb%25c")).data == {"queues": ["q"]}
 
 
-async def test_reg_s5c_a_user_without_rights_sees_no_accounts_roles_and_routes(site: Site) -> None:
+async def test_a_user_without_rights_sees_no_accounts_roles_and_routes(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "k", "name": "q", "size": 10})
     await site.api.add_user("ann", "PRODUCER")
     await site.log_in("ann", "ann")
@@ -123,7 +123,7 @@ async def test_reg_s5c_a_user_without_rights_sees_no_accounts_roles_and_routes(s
     assert (await site.ask("GET", "/info/routing")).data == {"keys": []}
 
 
-async def test_reg_s7_a_path_with_the_word_metrics_needs_a_session_too(site: Site) -> None:
+async def test_a_path_with_the_word_metrics_needs_a_session_too(site: Site) -> None:
     site.headers = {}
     assert (await site.ask("GET", "/info/routing/metrics")).status == 401
 

@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Bind, Checkout, SetQueueAccess
-from sybline.state_machine.replies import Done, Reason, Refused
+from sybline.state_machine.replies import Done, Reason, Rejected
 from tests.support.replicas import Replicas
 
 
@@ -13,12 +13,10 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def test_reg_s8a_queues_are_counted_with_their_dead_letter_queues(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_queues_are_counted_with_their_dead_letter_queues(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 3)
     replicas.declare("a", dead_letter=True)
-    refused = Refused(Reason.LIMIT, "queues", (3,))
+    refused = Rejected(Reason.LIMIT, "queues", (3,))
     assert replicas.declare("b", dead_letter=True) == refused
     assert replicas.machine.queue_count() == 2
     assert replicas.declare("b") == Done()
@@ -26,20 +24,18 @@ def test_reg_s8a_queues_are_counted_with_their_dead_letter_queues(
     assert replicas.declare("b") == Done(changed=False)
 
 
-def test_reg_s8a_bindings_have_a_limit_in_all_and_for_one_key(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_bindings_have_a_limit_in_all_and_for_one_key(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BINDINGS_MAX", 4)
     monkeypatch.setattr(limits, "QUEUES_PER_KEY_MAX", 2)
     replicas.declare("a", key="k")
     replicas.declare("b", key="k")
-    of_a_key = Refused(Reason.LIMIT, "queues of a routing key", (2,))
+    of_a_key = Rejected(Reason.LIMIT, "queues of a routing key", (2,))
     assert replicas.declare("c", key="k") == of_a_key
     assert replicas.machine.queue("c") is None
     replicas.declare("c")
     assert replicas.apply(Bind(replicas.root, "c", "k")) == of_a_key
     assert replicas.apply(Bind(replicas.root, "c", "k2")) == Done()
-    in_all = Refused(Reason.LIMIT, "bindings", (4,))
+    in_all = Rejected(Reason.LIMIT, "bindings", (4,))
     assert replicas.apply(Bind(replicas.root, "c", "k3")) == in_all
     assert replicas.declare("d") == in_all
     assert replicas.apply(Bind(replicas.root, "c", "k2")) == Done(changed=False)
@@ -54,26 +50,26 @@ def test_a_consumer_leases_no_more_than_its_limit_and_goes_on_after_an_ack(
     assert replicas.fetch(replicas.root, "q", 2) == sent[:2]
     assert replicas.fetch(replicas.root, "q") == sent[2:3]
     fetch = Checkout(replicas.root, "q", 1, 1_000, 1_000)
-    assert replicas.apply(fetch) == Refused(Reason.LIMIT, "leased messages of a session", (3,))
+    assert replicas.apply(fetch) == Rejected(Reason.LIMIT, "leased messages of a session", (3,))
     assert replicas.fetch(replicas.root, "q", repeated=True) == sent[:3]
     replicas.settle(replicas.root, "q", sent[:2])
     assert replicas.fetch(replicas.root, "q") == sent[3:]
 
 
-def test_reg_s8a_consumers_of_a_queue_have_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consumers_of_a_queue_have_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONSUMERS_PER_QUEUE_MAX", 1)
     replicas.declare("q")
     sent = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q", 1)
     other = replicas.session("other")
     fetch = Checkout(other, "q", 1, 1_000, 1_000)
-    assert replicas.apply(fetch) == Refused(Reason.LIMIT, "consumers of a queue", (1,))
+    assert replicas.apply(fetch) == Rejected(Reason.LIMIT, "consumers of a queue", (1,))
     assert replicas.fetch(replicas.root, "q") == sent[1:]
 
 
-def test_reg_s8a_an_access_list_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_access_list_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ACCESS_LIST_ENTRIES_MAX", 2)
     replicas.declare("q")
     long = SetQueueAccess(replicas.root, "q", (), ("a", "b", "c"))
-    assert replicas.apply(long) == Refused(Reason.LIMIT, "entries of an access list", (2,))
+    assert replicas.apply(long) == Rejected(Reason.LIMIT, "entries of an access list", (2,))
     assert replicas.machine.access_list("q") == ((), ())

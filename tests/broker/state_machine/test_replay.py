@@ -10,7 +10,7 @@ import pytest
 from sybline.replication.calls import codec
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AnyReply, Refused
+from sybline.state_machine.replies import AnyReply, Rejected
 from tests.support.checkpoints import Checkpoint
 from tests.support.cluster import ROOT
 from tests.support.command_log import Log, build_log
@@ -70,13 +70,13 @@ def test_the_logs_of_these_tests_do_enough() -> None:
     machine, log = StateMachine(), build_log(1, LONG)
     replies = replay(machine, log)
     assert {type(command) for _, command in log} == set(get_args(AnyCommand)), "a command is never replayed"
-    refused = sum(isinstance(reply, Refused) for reply in replies)
+    refused = sum(isinstance(reply, Rejected) for reply in replies)
     assert 0.05 < refused / len(replies) < 0.7
     assert machine.internal_errors == 0
     counters = [stats.counters for stats in machine.queue_stats()]
     assert sum(each.delivered for each in counters) > 10
     kinds = {type(reply).__name__ for reply in replies}
-    assert {"Enqueued", "CheckedOut", "Settled", "SessionOpened", "Moved", "Done"} <= kinds
+    assert {"Enqueued", "CheckedOut", "AckResult", "SessionOpened", "Moved", "Done"} <= kinds
 
 
 def test_two_processes_with_different_hash_seeds_reach_the_same_digest() -> None:

@@ -8,11 +8,11 @@ import pytest
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues import moves, ranges
-from sybline.state_machine.queues.moves import Facts, MoveRecords, SortedPairs
+from sybline.state_machine.queues.moves import DeadLetterInfo, MoveRecords, SortedPairs
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
-from sybline.state_machine.repeats.retries import RecentOutcomes
 
 SEEDS = range(8)
 CONSUMER = b"c" * 16
@@ -201,10 +201,10 @@ def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are
 @pytest.mark.parametrize("seed", SEEDS)
 def test_records_of_moved_messages_lead_both_ways_also_out_of_their_pages(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
-    records, model = MoveRecords(Paged()), dict[int, tuple[int, Facts | None]]()
+    records, model = MoveRecords(Paged()), dict[int, tuple[int, DeadLetterInfo | None]]()
     free = rng.sample(range(10_000), 500)
     for key in range(20_000, 20_300):
-        facts = rng.choice([None, Facts("q", "r", rng.randrange(3), 0, 0)])
+        facts = rng.choice([None, DeadLetterInfo("q", "r", rng.randrange(3), 0, 0)])
         model[key] = (free.pop(), facts)
         records.add(key, *model[key])
         if rng.random() < 0.6:

@@ -7,7 +7,7 @@ import pytest
 from sybline.state_machine import machine as module
 from sybline.state_machine.commands import AnyCommand, Bind, Purge
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.replies import AnyReply, Moved, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 from tests.support.replicas import Replicas
 
 
@@ -40,13 +40,13 @@ def failing_change(error: BaseException) -> Any:
     return decide
 
 
-def test_reg_r9_a_poison_command_is_the_reply_internal_on_every_member_and_changes_nothing(
+def test_a_poison_command_is_the_reply_internal_on_every_member_and_changes_nothing(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(Defect("met at last")))
     before = replicas.counts("q")
     reply = replicas.apply(Bind(replicas.root, "q", "poison"))
-    assert reply == Refused(Reason.INTERNAL, "Defect")
+    assert reply == Rejected(Reason.INTERNAL, "Defect")
     assert replicas.machine.internal_errors == 1
     assert replicas.counts("q") == before
     assert replicas.machine.queues_of("poison") is None

@@ -12,7 +12,7 @@ from sybline import limits, v1
 from sybline.membership.configuration import Configuration, MemberInfo, static_configuration
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.interface import Membership, PeerStatus, ReplicationStatus
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
@@ -118,8 +118,8 @@ class Member:
         configuration = Configuration(5, 1, members)
         return Membership(configuration, True, 1, 7, 1, False, 0.0, ())
 
-    def shortage(self) -> Shortage | None:
-        return Shortage(1, Resource.MEMORY)
+    def shortage(self) -> ResourceAlarm | None:
+        return ResourceAlarm(1, Resource.MEMORY)
 
 
 @pytest.fixture
@@ -264,7 +264,7 @@ def test_membership_storage_and_shortages_are_shown(metrics: Metrics) -> None:
         STATUS,
         is_voter=True,
         configuration_version=5,
-        peers=(PeerStatus(4, 0, 95, 0.1, connected=True, image_sent_bytes=60, image_bytes=80),),
+        peers=(PeerStatus(4, 0, 95, 0.1, connected=True, snapshot_sent_bytes=60, snapshot_bytes=80),),
     )
     metrics.watch(Member(Machine(), status))
     values = page(metrics)

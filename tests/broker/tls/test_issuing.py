@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from sybline.cli.main import main
 from sybline.clock import SystemClock
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.issuing import IssuePlan, Issuer
 from sybline.tls.material import Usage
 from sybline.tls.store import TlsStore
@@ -61,7 +61,7 @@ def test_members_take_what_is_made(tmp_path: Path) -> None:
 
 def test_a_clients_certificate_is_not_a_members(tmp_path: Path) -> None:
     issue(plan(tmp_path))
-    with pytest.raises(BadMaterial, match="it is not the certificate of a member"):
+    with pytest.raises(TlsFileError, match="it is not the certificate of a member"):
         load(tmp_path / "client")
 
 
@@ -123,7 +123,7 @@ def test_a_ca_whose_key_is_kept_elsewhere_is_not_replaced_without_force(tmp_path
     issue(plan(tmp_path))
     (tmp_path / "ca-key.pem").unlink()
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
-    with pytest.raises(BadMaterial, match=r"ca-key\.pem: missing, .* put the key back, or .*--force"):
+    with pytest.raises(TlsFileError, match=r"ca-key\.pem: missing, .* put the key back, or .*--force"):
         issue(plan(tmp_path, hosts=("other.test",)))
     assert {path: path.read_bytes() for path in tmp_path.rglob("*.pem")} == before
     assert {"ca-key.pem", "ca-cert.pem"} <= issue(plan(tmp_path), force=True)

@@ -115,7 +115,7 @@ async def serving(
     metrics = Metrics()
     metrics.watch_tls(tls.stores)
     async with serving_api(credentials=tls.grpc_credentials()) as api:
-        rest = RestApi(api.server.answer, origins=["*"], needs_certificate=client_auth == "required")
+        rest = RestApi(api.server.dispatch, origins=["*"], needs_certificate=client_auth == "required")
         rest.requests.open()
         app = build_app(
             metrics=metrics,
@@ -177,7 +177,7 @@ async def test_a_member_of_another_ca_or_name_is_not_trusted(tmp_path: Path) -> 
             await site.get("/livez", name="broker-9.example")
 
 
-async def test_reg_s4_without_a_client_certificate_there_is_no_connection_where_it_is_required(tmp_path: Path) -> None:
+async def test_without_a_client_certificate_there_is_no_connection_where_it_is_required(tmp_path: Path) -> None:
     async with serving(tmp_path, client_auth="required") as site:
         assert await site.call() == "UNAVAILABLE"
         assert await site.call(pair=site.ca.issue(identity="")) == "OK"
@@ -299,7 +299,7 @@ async def test_connections_whose_end_is_never_answered_count_as_open(
 
 
 # --- new certificates ---
-async def test_reg_k8_a_rotated_certificate_is_served_and_shown_in_metrics(tmp_path: Path) -> None:
+async def test_a_rotated_certificate_is_served_and_shown_in_metrics(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
         ports = (site.api.server.port, site.http.port)
         async with Client(site.api.address, trust=Trust(site.ca.pem)) as lasting:

@@ -15,7 +15,7 @@ from sybline import limits
 from sybline.clock import SystemClock
 from sybline.config.settings import TlsSection
 from sybline.config.tls_settings import client_files, peer_files
-from sybline.tls.files import BadMaterial, TlsFiles
+from sybline.tls.files import TlsFileError, TlsFiles
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
@@ -32,7 +32,7 @@ def load(files: TlsFiles, usage: Usage = PEERS) -> TlsStore:
 
 
 def reason(files: TlsFiles, usage: Usage = PEERS) -> str:
-    with pytest.raises(BadMaterial) as error:
+    with pytest.raises(TlsFileError) as error:
         load(files, usage)
     text = str(error.value)
     assert "\n" not in text
@@ -217,5 +217,5 @@ def test_a_changed_byte_anywhere_is_taken_or_refused_and_nothing_else(
     store = TlsStore(files_in(tmp_path), PEERS, SystemClock())
     try:
         store.load()
-    except BadMaterial as error:
+    except TlsFileError as error:
         assert str(tmp_path) in str(error)  # noqa: PT017 - either outcome is right

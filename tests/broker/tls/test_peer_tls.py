@@ -159,7 +159,7 @@ async def test_a_member_can_be_identified_over_tls(pairing: Pairing, ca: Authori
     ],
 )
 @pytest.mark.parametrize("stranger", [1, 2], ids=["is dialled", "dials"])
-async def test_reg_s4_a_side_without_a_members_certificate_is_refused(
+async def test_a_side_without_a_members_certificate_is_refused(
     pairing: Pairing, ca: Authority, kind: str, told: str, stranger: int
 ) -> None:
     other = Authority()
@@ -173,7 +173,7 @@ async def test_reg_s4_a_side_without_a_members_certificate_is_refused(
     with capture_logs() as lines:
         async with pairing.member(1, *materials[1]) as one, pairing.member(2, *materials[2]) as two:
             member = {1: two, 2: one}[stranger]
-            await until(lambda: member.counters.handshakes_refused >= 2, "refused more than once")
+            await until(lambda: member.counters.handshakes_rejected >= 2, "refused more than once")
     assert one.inbox.connections == two.inbox.connections == 0
     reasons = [line["reason"] for line in lines if line["event"] == "peer_refused"]
     assert any(told in reason for reason in reasons), reasons
@@ -185,7 +185,7 @@ async def test_a_member_that_answers_under_a_name_its_certificate_lacks_is_refus
     elsewhere = ca.issue(hosts=["broker-9.example"])
     with capture_logs() as lines:
         async with pairing.member(1, elsewhere, ca) as one, pairing.member(2, ca.issue(), ca, host="localhost") as two:
-            await until(lambda: two.counters.handshakes_refused >= 2, "refused")
+            await until(lambda: two.counters.handshakes_rejected >= 2, "refused")
         assert one.inbox.connections == two.inbox.connections == 0
     assert any("Hostname mismatch" in line.get("reason", "") for line in lines)
 
@@ -196,12 +196,12 @@ async def test_a_member_with_tls_and_one_without_refuse_each_other(pairing: Pair
     async with pairing.member(1, one_pair, ca) as one, pairing.member(2, two_pair, ca) as two:
         refused = [one.counters, two.counters]
         await until(
-            lambda: sum(c.handshakes_refused + c.peer_frames_refused for c in refused) >= 2, "refused more than once"
+            lambda: sum(c.handshakes_rejected + c.peer_frames_rejected for c in refused) >= 2, "refused more than once"
         )
     assert one.inbox.connections == two.inbox.connections == 0
 
 
-async def test_reg_s4_a_connection_without_a_certificate_is_closed_unheard(
+async def test_a_connection_without_a_certificate_is_closed_unheard(
     pairing: Pairing, ca: Authority, tmp_path: Path
 ) -> None:
     async with pairing.member(1, ca.issue(), ca) as one:
@@ -210,7 +210,7 @@ async def test_reg_s4_a_connection_without_a_certificate_is_closed_unheard(
             with suppress(ConnectionError, ssl.SSLError):
                 async with asyncio.timeout(DEADLINE_S):
                     assert await reader.read() == b""
-        await until(lambda: one.counters.handshakes_refused == 1, "counted")
+        await until(lambda: one.counters.handshakes_rejected == 1, "counted")
         assert one.inbox.connections == 0
 
 
@@ -224,7 +224,7 @@ async def test_less_than_tls_13_is_refused(
         with pytest.raises((ssl.SSLError, ConnectionError)):
             async with dialled(pairing.ports[1], tls=context):
                 pass
-        await until(lambda: one.counters.handshakes_refused == 1, "counted")
+        await until(lambda: one.counters.handshakes_rejected == 1, "counted")
 
 
 async def test_openings_that_fail_are_forgotten(pairing: Pairing, ca: Authority) -> None:
@@ -237,7 +237,7 @@ async def test_openings_that_fail_are_forgotten(pairing: Pairing, ca: Authority)
                     async with asyncio.timeout(DEADLINE_S):
                         await reader.read()
         await until(lambda: not one.transport._openings, "forgotten")
-        assert one.counters.handshakes_refused == transport_module.OPENINGS_MAX + 5
+        assert one.counters.handshakes_rejected == transport_module.OPENINGS_MAX + 5
         async with pairing.member(2, ca.issue(), ca) as two:
             await talk(one, two)
             await until(lambda: not two.transport._openings, "nothing is open at the dialler")
@@ -265,7 +265,7 @@ async def test_strangers_that_never_begin_tls_do_not_keep_a_member_out(pairing: 
             await until(lambda: strangers[0][0].at_eof(), "the oldest is cut off")
 
 
-async def test_reg_k8_new_material_counts_from_the_next_connection_on(pairing: Pairing, ca: Authority) -> None:
+async def test_new_material_counts_from_the_next_connection_on(pairing: Pairing, ca: Authority) -> None:
     """Two phases: trust both CAs, then change certificates, then drop the old CA. Links live through all of it."""
     new = Authority()
     async with pairing.member(1, ca.issue(), ca) as one, pairing.member(2, ca.issue(), ca) as two:
@@ -281,5 +281,5 @@ async def test_reg_k8_new_material_counts_from_the_next_connection_on(pairing: P
         await until(lambda: one.inbox.connections == 2, "connected afresh, with the new CA")
         await talk(one, two)
     async with pairing.member(1, new.issue(), new) as one, pairing.member(2, ca.issue(), ca, new) as two:
-        await until(lambda: one.counters.handshakes_refused >= 2, "the old CA counts no more")
+        await until(lambda: one.counters.handshakes_rejected >= 2, "the old CA counts no more")
         assert one.inbox.connections == 0

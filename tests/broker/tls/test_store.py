@@ -53,7 +53,7 @@ def rename_into(directory: Path, pair: Pair, *trusted: Authority) -> None:
 
 
 @pytest.mark.parametrize("replace", [write_material, rename_into])
-def test_reg_k8_changed_files_are_taken_without_a_restart(
+def test_changed_files_are_taken_without_a_restart(
     tmp_path: Path, ca: Authority, replace: Callable[..., object]
 ) -> None:
     first, second = ca.issue(), ca.issue()
@@ -69,7 +69,7 @@ def test_reg_k8_changed_files_are_taken_without_a_restart(
     assert check(store) == []
 
 
-def test_reg_k8_a_secret_that_kubernetes_updates_is_taken(tmp_path: Path, ca: Authority) -> None:
+def test_a_secret_that_kubernetes_updates_is_taken(tmp_path: Path, ca: Authority) -> None:
     volume = SecretVolume(tmp_path / "tls", ca.issue(), ca)
     store = loaded(files_in(volume.directory))
     for _ in range(3):

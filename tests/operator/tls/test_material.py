@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from sybline.tls import signing
 from sybline.tls.certificates import parse_certificates
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.signing import is_signed_by, new_ca_name, sign_ca
 from sybline_operator.manifests.certificates import certificate, host_names, needed_names
 from sybline_operator.tls.checking import SOURCE_AUTHORITIES_MAX, check_usable, has_name
@@ -100,7 +100,7 @@ def test_a_good_secret_is_taken_as_it_is() -> None:
     ],
 )
 def test_material_that_members_could_not_use_is_refused(found: Callable[[], dict[str, str]], reason: str) -> None:
-    with pytest.raises(BadMaterial, match=reason):
+    with pytest.raises(TlsFileError, match=reason):
         check(found())
 
 
@@ -114,7 +114,7 @@ def test_members_get_plain_pem_however_the_secret_of_a_user_spells_it(spelling: 
 
 
 def test_no_reason_names_a_temporary_file() -> None:
-    with pytest.raises(BadMaterial) as refused:
+    with pytest.raises(TlsFileError) as refused:
         check(data(issue(ends_s=-60.0), CA))
     assert "/" not in str(refused.value)
 
@@ -178,7 +178,7 @@ def test_what_the_operator_issues_members_can_use() -> None:
 
 def test_a_certificate_that_is_no_cas_is_refused_as_the_ca_of_a_cluster() -> None:
     """cert-manager makes such a certificate without `isCA`. Members would accept no certificate that it signed."""
-    with pytest.raises(BadMaterial, match=r"tls\.crt: the certificate is not a CA's"):
+    with pytest.raises(TlsFileError, match=r"tls\.crt: the certificate is not a CA's"):
         read_authority(data(issue(), CA))
 
 

@@ -14,7 +14,7 @@ import pytest
 from sybline.api.validation import check_queue_name
 from sybline.telemetry.exposition import Family, label_text, write_family
 from sybline.telemetry.tls_metrics import write_tls
-from sybline.tls.certificates import CertificateFacts
+from sybline.tls.certificates import CertificateInfo
 from sybline.tls.material import load_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
@@ -61,16 +61,16 @@ class Shown:
         return self
 
     @property
-    def certificate(self) -> CertificateFacts:
+    def certificate(self) -> CertificateInfo:
         return _facts(self.of.leaf)
 
     @property
-    def trusted(self) -> tuple[CertificateFacts, ...]:
+    def trusted(self) -> tuple[CertificateInfo, ...]:
         return tuple(_facts(ca.mark) for ca in self.of.authorities)
 
 
-def _facts(mark: CertificateId) -> CertificateFacts:
-    return CertificateFacts(mark.serial, "", 0.0, float(mark.not_after_s), ())
+def _facts(mark: CertificateId) -> CertificateInfo:
+    return CertificateInfo(mark.serial, "", 0.0, float(mark.not_after_s), ())
 
 
 def page(clients: Material, peers: Material) -> str:

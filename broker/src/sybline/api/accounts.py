@@ -11,16 +11,16 @@ from sybline import limits
 from sybline.api.call import Call
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_texts import CallError, no_session
-from sybline.api.gate import Gate
-from sybline.api.refusals import (
+from sybline.api.error_mapping import (
     invalid_login,
     other_users_password,
     pepper_differs,
-    refusal,
+    rejection_error,
     unknown_user_named,
     user_exists,
 )
+from sybline.api.errors import CallError, no_session
+from sybline.api.gate import Gate
 from sybline.api.validation import (
     check_assignment,
     check_new_password,
@@ -32,7 +32,7 @@ from sybline.api.validation import (
 )
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
-from sybline.state_machine.accounts.administering import SET_PASSWORD_NEEDS
+from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AssignRole,
@@ -44,7 +44,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
 )
 from sybline.state_machine.read import Credential
-from sybline.state_machine.replies import Reason, Refused
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.v1 import admin_pb2, mq_pb2
 
 log = structlog.get_logger(__name__)
@@ -68,11 +68,11 @@ class AccountMethods:
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             command = await self._new_user(call, request)
             reply = await self._gate.propose(call, command)
-            if not isinstance(reply, Refused):
+            if not isinstance(reply, Rejected):
                 return OK_STATUS
             is_news = reply.reason is Reason.USER_EXISTS and not self._is_same(command)
             if not is_news:
-                raise refusal(reply)
+                raise rejection_error(reply)
         raise user_exists()
 
     async def _new_user(self, call: Call, request: mq_pb2.UserCreds) -> CreateUser:
@@ -101,7 +101,7 @@ class AccountMethods:
         await self._gate.catch_up(call)
         existing = self._credentials.of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
-        await self._gate.carry_out(call, CreateUser(call.caller, username, password, same_as_epoch=epoch))
+        await self._gate.execute(call, CreateUser(call.caller, username, password, same_as_epoch=epoch))
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:
@@ -117,7 +117,7 @@ class AccountMethods:
         """Delete a user with its sessions and roles (U-3)."""
         check_user_name(request.username)
         await self._gate.admit(call, Action.DELETE_USER)
-        await self._gate.carry_out(call, DeleteUser(call.caller, request.username))
+        await self._gate.execute(call, DeleteUser(call.caller, request.username))
         return OK_STATUS
 
     # --- passwords ---
@@ -134,10 +134,10 @@ class AccountMethods:
                 raise no_session()  # The user was deleted, and its session with it.
             command = await self._new_password(call, request, credential)
             reply = await self._gate.propose(call, command)
-            if not isinstance(reply, Refused):
+            if not isinstance(reply, Rejected):
                 return OK_STATUS
             if reply.reason is not Reason.INVALID_LOGIN:
-                raise refusal(reply)
+                raise rejection_error(reply)
             if self._credentials.of(request.username) == credential:
                 raise self._failed_change(call, request, credential)
         raise invalid_login()
@@ -172,7 +172,7 @@ class AccountMethods:
         if self._credentials.of(request.username) is None:
             raise unknown_user_named(request.username)  # Fail before paying for a hash.
         hashed = await self._credentials.hash(call, request.password)
-        await self._gate.carry_out(call, SetPassword(call.caller, request.username, hashed))
+        await self._gate.execute(call, SetPassword(call.caller, request.username, hashed))
         return admin_pb2.SetPasswordResponse().SerializeToString()
 
     # --- roles ---
@@ -184,7 +184,7 @@ class AccountMethods:
         command = CreateRole(
             call.caller, document.name, request.role, document.permissions, has_patterns=document.has_patterns
         )
-        await self._gate.carry_out(call, command)
+        await self._gate.execute(call, command)
         if document.merged:
             in_force = {each.action: show_permission(each)[:_LOGGED_CHARACTERS_MAX] for each in document.merged}
             log.warning("role_entries_merged", role=document.name, in_force=in_force)
@@ -206,7 +206,7 @@ class AccountMethods:
 
     async def _assign(self, call: Call, command: AssignRole | UnassignRole) -> bytes:
         reply = await self._gate.propose(call, command)
-        if isinstance(reply, Refused):
+        if isinstance(reply, Rejected):
             raise _refused_assignment(reply)
         return OK_STATUS
 
@@ -218,7 +218,7 @@ def _parse(raw: str) -> RoleDocument:
         raise invalid("role", error.template, *error.values) from error
 
 
-def _refused_assignment(reply: Refused) -> CallError:
+def _refused_assignment(reply: Rejected) -> CallError:
     if reply.reason is Reason.USER_NOT_FOUND:
         return unknown_user_named(reply.subject)
-    return refusal(reply)
+    return rejection_error(reply)

@@ -11,7 +11,7 @@ import structlog
 from sybline.api.call import Call
 from sybline.queue_options import QueueOptions
 from sybline.state_machine import commands
-from sybline.state_machine.replies import AnyReply, Refused
+from sybline.state_machine.replies import AnyReply, Rejected
 
 log = structlog.get_logger(__name__)
 
@@ -54,13 +54,13 @@ _LOGGED_FIELDS: Final = (
 )
 
 
-def note_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> None:
+def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> None:
     """Log the user, the change, the client's address, and the reason if the change was rejected."""
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
-    outcome = {"refused": reply.reason.value} if isinstance(reply, Refused) else {}
+    outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}
     _write_line(call, type(command).__name__, **changed, **outcome)
 
 
@@ -74,7 +74,7 @@ def _describe_queue(command: commands.AnyCommand) -> dict[str, int]:
     return {}
 
 
-def note_password_hashes(call: Call, usernames: Sequence[str]) -> None:
+def audit_password_hashes(call: Call, usernames: Sequence[str]) -> None:
     """Log that a caller read the password hashes of these users."""
     _write_line(call, "ReadPasswordHashes", usernames=usernames)
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from sybline.api.error_texts import CallError, refuse
+from sybline.api.errors import CallError, call_error
 from sybline.replication.interface import ReplicatedLog
 from sybline.replication.pressure import Resource
 
@@ -22,11 +22,11 @@ def find_publish_blocker(log: ReplicatedLog) -> CallError | None:
     """
     awaited = log.voters_awaited()
     if awaited:
-        return refuse("UNAVAILABLE", _NEW_TEXT, awaited, reason="TOO_FEW_VOTERS", retry_after_s=_NEW_RETRY_S)
+        return call_error("UNAVAILABLE", _NEW_TEXT, awaited, reason="TOO_FEW_VOTERS", retry_after_s=_NEW_RETRY_S)
     shortage = log.shortage()
     if shortage is None:
         return None
-    return refuse(
+    return call_error(
         "RESOURCE_EXHAUSTED",
         _SHORTAGE_TEXTS[shortage.resource],
         shortage.member,

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 
 from sybline.api.call import Call
 from sybline.api.consumer_reports import REPORT_INTERVAL_S, ConsumerInfo, query_note, read_response, report_notes
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.errors import SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
@@ -42,7 +42,7 @@ class _Poller(NamedTuple):
 class ConsumerDirectory:
     """The consumers of this member."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._clock = parts.clock

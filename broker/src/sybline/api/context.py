@@ -6,7 +6,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from sybline import limits
-from sybline.api.polls import PollMemory
+from sybline.api.polls import RecentPolls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
@@ -48,11 +48,11 @@ class CommonSetting:
     source: SettingSource
 
 
-class WrongSetting(Exception):
+class InvalidSetting(Exception):
     """The value of a cluster-wide setting is invalid. The message names the allowed values."""
 
 
-class SettingsOfCluster(Protocol):
+class ClusterSettingsView(Protocol):
     """The cluster-wide settings. Each may change while the member runs."""
 
     def token_ms(self) -> int: ...
@@ -76,7 +76,7 @@ class CertificateInUse:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberFacts:
+class MemberHealthInfo:
     """The part of this member's status that the replication layer does not know."""
 
     version: str
@@ -94,7 +94,7 @@ class MemberFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiParts:
+class ApiContext:
     """The dependencies of the API's handlers."""
 
     log: ReplicatedLog
@@ -103,11 +103,11 @@ class ApiParts:
     cluster_id: str
     hasher: PasswordHasher
     throttle: LoginThrottle
-    polls: PollMemory
+    polls: RecentPolls
     clock: Clock
     metrics: CallMetrics
-    settings: SettingsOfCluster
-    member_facts: Callable[[], MemberFacts]
+    settings: ClusterSettingsView
+    member_health_info: Callable[[], MemberHealthInfo]
     election_s: float  # a member that has been silent for this long is unhealthy
     # Returns the first administrator's name and password from the settings. It reads a file.
     first_admin: Callable[[], tuple[str, str] | None] = lambda: None

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from sybline import limits
-from sybline.api.error_texts import CallError, Word
+from sybline.api.errors import CallError, Word
 from sybline.api.validation import check_batch_keys, check_message, invalid
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.state_machine.commands import EnqueueRun, PositionRange

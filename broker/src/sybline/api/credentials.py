@@ -9,9 +9,9 @@ import structlog
 
 from sybline import limits
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
-from sybline.api.error_texts import CallError, refuse
-from sybline.api.refusals import invalid_login, no_users_yet
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import invalid_login, no_users_yet
+from sybline.api.errors import CallError, call_error
 from sybline.auth.password_hash_text import write_pepper_id
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
@@ -25,7 +25,7 @@ log = structlog.get_logger(__name__)
 class Credentials:
     """Verifies passwords against the local state, which may be stale unless the caller has caught up first."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self._machine: Callable[[], StateMachine] = parts.machine
         self._hasher = parts.hasher
         self._throttle = parts.throttle
@@ -68,7 +68,7 @@ class Credentials:
         """
         wait_s = ceil(self._throttle.retry_after_s(username, call.source()))
         if wait_s > 0:
-            raise refuse(
+            raise call_error(
                 "RESOURCE_EXHAUSTED",
                 "too many failed logins, retry in {} s",
                 wait_s,

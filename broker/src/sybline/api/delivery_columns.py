@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.queues.moves import Facts
+from sybline.state_machine.queues.moves import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import streams_pb2 as pb
 
@@ -60,7 +60,7 @@ class Columns:
         self.header_numbers.append(number)
         self.bodies.append(bodies)
 
-    def fill(self, response: pb.ConsumeResponse, facts: Mapping[int, Facts], wall_minus_log_ms: int) -> None:
+    def fill(self, response: pb.ConsumeResponse, facts: Mapping[int, DeadLetterInfo], wall_minus_log_ms: int) -> None:
         """Write all columns except the bodies into a response.
 
         `facts` has the dead-letter metadata by delivery position. `wall_minus_log_ms` converts log time to wall time.
@@ -83,16 +83,16 @@ class Columns:
             self._add_dead_letters(response, facts, wall_minus_log_ms)
 
     def _add_dead_letters(
-        self, response: pb.ConsumeResponse, facts: Mapping[int, Facts], wall_minus_log_ms: int
+        self, response: pb.ConsumeResponse, facts: Mapping[int, DeadLetterInfo], wall_minus_log_ms: int
     ) -> None:
-        places: dict[Facts | None, int] = {}
+        places: dict[DeadLetterInfo | None, int] = {}
         numbers = [places.setdefault(facts.get(each.position), len(places)) for each in self.deliveries]
         response.dead_letters.extend(show_dead_letter(each, wall_minus_log_ms) for each in places)
         if len(places) > 1:
             response.dead_letter_numbers.extend(numbers)
 
 
-def show_dead_letter(facts: Facts | None, wall_minus_log_ms: int) -> pb.DeadLetter:
+def show_dead_letter(facts: DeadLetterInfo | None, wall_minus_log_ms: int) -> pb.DeadLetter:
     """Convert dead-letter metadata to protobuf. The result is empty for a message that is not a dead letter."""
     if facts is None:
         return pb.DeadLetter()

@@ -17,11 +17,11 @@ from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.call import Call, Context
-from sybline.api.context import ApiParts
-from sybline.api.error_texts import CallError, refuse, strip_traceback
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import abort_call, describe
+from sybline.api.errors import CallError, call_error, strip_traceback
 from sybline.api.gate import Gate
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
-from sybline.api.refusals import abort_call, describe
 from sybline.api.validation import invalid
 from sybline.errors import SyblineError
 
@@ -32,7 +32,7 @@ OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
 _QUIET_INTERVAL_S: Final = 0.01  # Busy clients call again within this interval.
 _QUIET_INTERVALS: Final = 5  # Several intervals must be quiet, in case this process was descheduled.
-_BUG: Final = refuse("INTERNAL", "internal error of this member", reason="INTERNAL")
+_BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +46,10 @@ class Method(Generic[RequestT]):
     takes_password: bool = False  # It accepts a password instead of a session, because a login needs a leader.
 
 
-class Edge:
+class Dispatcher:
     """Wraps methods as gRPC handlers."""
 
-    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
         self._clock = parts.clock
         self._metrics = parts.metrics
         self._gate = gate
@@ -71,21 +71,21 @@ class Edge:
         self._methods[path] = method
 
         async def handle(_: AsyncIterator[bytes], context: Context) -> bytes:
-            answer = await self.answer(path, context)
-            if isinstance(answer, CallError):
-                await abort_call(context, answer)
+            response = await self.dispatch(path, context)
+            if isinstance(response, CallError):
+                await abort_call(context, response)
                 return b""  # This is never sent.
-            return answer
+            return response
 
         return grpc.stream_unary_rpc_method_handler(handle)
 
-    async def answer(self, path: str, context: Context) -> bytes | CallError:
+    async def dispatch(self, path: str, context: Context) -> bytes | CallError:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
-        answer = await self._serve_guarded(path, context, partial(self._serve, path, self._methods[path]))
+        response = await self._serve_guarded(path, context, partial(self._serve, path, self._methods[path]))
         if not self._may_respond.is_set():
             await self._may_respond.wait()
-        return answer
+        return response
 
     def stream_handler(
         self, path: str, serve: Callable[[Call], Awaitable[None]]
@@ -169,9 +169,9 @@ class Edge:
 class Service(grpc.GenericRpcHandler):
     """A gRPC service that finds handlers by their full path. gRPC responds to unknown paths with UNIMPLEMENTED."""
 
-    def __init__(self, name: str, edge: Edge, methods: Iterable[Method[Any]]) -> None:
+    def __init__(self, name: str, dispatcher: Dispatcher, methods: Iterable[Method[Any]]) -> None:
         paths = ((f"/{name}/{method.name}", method) for method in methods)
-        self._handlers = {path: edge.handler(path, method) for path, method in paths}
+        self._handlers = {path: dispatcher.handler(path, method) for path, method in paths}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
         """Return the handler of a call, or None if it is for another service."""

@@ -6,15 +6,15 @@ state machine checks every permission again when it applies the command (A-3).
 
 from collections.abc import Sequence
 
-from sybline.api.audit import note_change
+from sybline.api.audit import audit_change
 from sybline.api.call import Call, HttpContext
-from sybline.api.context import ApiParts
-from sybline.api.error_texts import no_session, refuse
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import rejection_error
+from sybline.api.errors import call_error, no_session
 from sybline.api.password_callers import PasswordCallers
-from sybline.api.refusals import refusal
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
-from sybline.state_machine.replies import AnyReply, Refused
+from sybline.state_machine.replies import AnyReply, Rejected
 
 
 def require_token(call: Call) -> bytes:
@@ -25,14 +25,14 @@ def require_token(call: Call) -> bytes:
     """
     token = call.token()
     if token is None:
-        raise refuse("FAILED_PRECONDITION", "this method needs a token, not a password", reason="TOKEN_REQUIRED")
+        raise call_error("FAILED_PRECONDITION", "this method needs a token, not a password", reason="TOKEN_REQUIRED")
     return token[0]
 
 
 class Gate:
     """Authenticates a call, checks its permission and proposes its command. All methods share one instance."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._stored = parts.stored_sessions
@@ -92,7 +92,7 @@ class Gate:
         """Like `admit`, but checks only the local state. Call it after `catch_up`."""
         refused = self._machine().authorise(call.caller, action, entities)
         if refused is not None:
-            raise refusal(refused)
+            raise rejection_error(refused)
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
         """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.
@@ -111,16 +111,16 @@ class Gate:
         """
         reply = await self._log.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
-            note_change(call, command, reply)
+            audit_change(call, command, reply)
         return reply
 
-    async def carry_out(self, call: Call, command: AnyCommand) -> AnyReply:
+    async def execute(self, call: Call, command: AnyCommand) -> AnyReply:
         """Like `propose`, but raise a rejection as an error.
 
         Raises:
             CallError: the command was rejected and changed nothing (G-5).
         """
         reply = await self.propose(call, command)
-        if isinstance(reply, Refused):
-            raise refusal(reply)
+        if isinstance(reply, Rejected):
+            raise rejection_error(reply)
         return reply

@@ -3,8 +3,8 @@
 from typing import Final
 
 from sybline import limits
-from sybline.api.context import ApiParts, CommonSetting, MemberFacts, SettingsOfCluster
-from sybline.api.polls import PollMemory
+from sybline.api.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
+from sybline.api.polls import RecentPolls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
@@ -15,19 +15,21 @@ _CLUSTER_ID: Final = "test"
 FOREVER_MS: Final = 10**12
 
 
-def build_lone_parts(log: LoneLog, clock: Clock, hasher: PasswordHasher, settings: SettingsOfCluster) -> ApiParts:
+def build_in_memory_context(
+    log: LoneLog, clock: Clock, hasher: PasswordHasher, settings: ClusterSettingsView
+) -> ApiContext:
     """Return the API's dependencies, without metrics and without an audit log."""
-    return ApiParts(
+    return ApiContext(
         log=log,
         machine=lambda: log.machine,
         cluster_id=_CLUSTER_ID,
         hasher=hasher,
         throttle=LoginThrottle(clock),
-        polls=PollMemory(clock),
+        polls=RecentPolls(clock),
         clock=clock,
         metrics=_NoMetrics(),
         settings=settings,
-        member_facts=lambda: MemberFacts("", "", 0, 0, 0),
+        member_health_info=lambda: MemberHealthInfo("", "", 0, 0, 0),
         election_s=1.0,
         has_audit_log=False,
     )

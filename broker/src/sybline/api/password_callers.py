@@ -17,9 +17,9 @@ from weakref import WeakValueDictionary
 
 from sybline import limits
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
-from sybline.api.error_texts import CallError, refuse
+from sybline.api.errors import CallError, call_error
 from sybline.api.validation import check_credentials
 from sybline.state_machine.accounts.outside import SINCE_VERSION
 from sybline.state_machine.commands import Caller
@@ -33,7 +33,7 @@ WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
 class PasswordCallers:
     """Resolves a user name and password to a caller."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._credentials = Credentials(parts)
@@ -66,11 +66,11 @@ class PasswordCallers:
                 credential = self._check_cache(call, username, password) or await self._verify(call, username, password)
         if self._machine().version < SINCE_VERSION:
             text = "a password is accepted once all members are upgraded; until then, log in and send the token"
-            raise refuse("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
+            raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
         caller = self._machine().password_caller(credential)
         if caller is None:
             text = "the password session of this user was ended too often; end all sessions of the user, or use a token"
-            raise refuse("FAILED_PRECONDITION", text, reason="LIMIT")
+            raise call_error("FAILED_PRECONDITION", text, reason="LIMIT")
         return caller
 
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
@@ -109,4 +109,4 @@ class PasswordCallers:
 
 
 def _wrong_password() -> CallError:
-    return refuse("UNAUTHENTICATED", "the user name or the password is wrong", reason=WRONG_PASSWORD)
+    return call_error("UNAUTHENTICATED", "the user name or the password is wrong", reason=WRONG_PASSWORD)

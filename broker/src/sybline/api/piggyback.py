@@ -26,7 +26,7 @@ Take = Callable[[int, Add], int]
 
 
 class PiggybackedLeases:
-    """Tracks the local consumers that can take messages, by queue. It is a `Companion` of the log."""
+    """Tracks the local consumers that can take messages, by queue. It is a `PiggybackSource` of the log."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
         self._machine = machine
@@ -89,7 +89,7 @@ class _LingeringAck(NamedTuple):
 
 
 class PiggybackedAcks:
-    """Holds the acks that linger on this member. It is a `Companion` of the log."""
+    """Holds the acks that linger on this member. It is a `PiggybackSource` of the log."""
 
     def __init__(self, log: ReplicatedLog) -> None:
         self._log = log

@@ -59,7 +59,7 @@ class _RecentPollers:
         return self.earlier_s if consumer == self.last else self.last_s
 
 
-class PollMemory:
+class RecentPolls:
     """The polls known to this member, which matter only while it is the leader. Replication calls `on_note`."""
 
     def __init__(self, clock: Clock) -> None:

@@ -13,8 +13,8 @@ from typing import Any
 import grpc
 
 from sybline import limits
-from sybline.api.error_texts import CallError, refuse
-from sybline.api.refusals import abort_call
+from sybline.api.error_mapping import abort_call
+from sybline.api.errors import CallError, call_error
 from sybline.api.validation import invalid, too_large
 
 
@@ -33,7 +33,7 @@ async def _read_next(context: Any, scope: asyncio.Timeout) -> Any:
             return await context.read()
     except TimeoutError as error:
         text = "the request did not arrive, nothing was done"
-        raise refuse("DEADLINE_EXCEEDED", text, reason="NOT_APPLIED") from error
+        raise call_error("DEADLINE_EXCEEDED", text, reason="NOT_APPLIED") from error
 
 
 def _require_request(request: Any) -> Any:
@@ -120,7 +120,7 @@ class UnauthenticatedCalls:
         if self._calls >= limits.STRANGERS_CALLS_MAX:
             text = "number of calls without a session has reached the limit of {}"
             most = limits.STRANGERS_CALLS_MAX
-            raise refuse("RESOURCE_EXHAUSTED", text, most, reason="LIMIT", retry_after_s=1.0)
+            raise call_error("RESOURCE_EXHAUSTED", text, most, reason="LIMIT", retry_after_s=1.0)
         self._calls += 1
         context.add_done_callback(self._leave)
 

@@ -22,10 +22,10 @@ from sybline.api.admin.service import (
 )
 from sybline.api.bodies import BodyReader
 from sybline.api.call import Context
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds
-from sybline.api.dispatch import Edge
-from sybline.api.error_texts import CallError
+from sybline.api.dispatch import Dispatcher
+from sybline.api.errors import CallError
 from sybline.api.gate import Gate
 from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
@@ -94,7 +94,7 @@ class ApiServer:
 
     def __init__(
         self,
-        parts: ApiParts,
+        parts: ApiContext,
         *,
         host: str,
         port: int,
@@ -128,11 +128,11 @@ class ApiServer:
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die
         self._gate = Gate(parts)
-        self._edge = Edge(parts, self._gate)
+        self._dispatcher = Dispatcher(parts, self._gate)
         self._bodies = BodyReader(parts.log.payload, parts.log.read_ahead, MessageIds(parts.cluster_id))
         self._long_calls = LongCalls(parts)
         self._streams = StreamsService(
-            parts, self._gate, self._edge, self._bodies, self._long_calls, age_s=connection_age_s
+            parts, self._gate, self._dispatcher, self._bodies, self._long_calls, age_s=connection_age_s
         )
 
     @property
@@ -158,8 +158,10 @@ class ApiServer:
         )
         server.add_generic_rpc_handlers(
             (
-                build_mq_service(self._parts, self._gate, self._edge, self._bodies, self._long_calls),
-                *build_admin_services(self._parts, self._gate, self._edge, self._bodies, self._long_calls.consumers),
+                build_mq_service(self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls),
+                *build_admin_services(
+                    self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls.consumers
+                ),
                 self._streams,
                 self._open_services(),
             )
@@ -172,9 +174,9 @@ class ApiServer:
             supervise(self._long_calls.consumers.keep_reporting(), name="consumer reports", die=self._die),
         ]
 
-    async def answer(self, path: str, context: Context) -> bytes | CallError:
+    async def dispatch(self, path: str, context: Context) -> bytes | CallError:
         """Execute a method by its gRPC path, on behalf of another protocol."""
-        return await self._edge.answer(path, context)
+        return await self._dispatcher.dispatch(path, context)
 
     def set_serving(self, serving: bool) -> None:
         """Set the status that health checks report. Calls are served either way."""
@@ -194,10 +196,10 @@ class ApiServer:
         if server is not None:
             now_s = asyncio.get_running_loop().time
             ends_s = now_s() + grace_s
-            await self._edge.hold_responses()
+            await self._dispatcher.hold_responses()
             stopping = asyncio.create_task(server.stop(max(0.0, ends_s - now_s())))
             await self._wait_until_port_closes()
-            self._edge.release_responses()
+            self._dispatcher.release_responses()
             await stopping
 
     async def _wait_until_port_closes(self) -> None:
@@ -210,7 +212,7 @@ class ApiServer:
                     await asyncio.sleep(_PORT_POLL_S)
 
     def _open_services(self) -> UnauthenticatedServices:
-        services: Any = UnauthenticatedServices(self._edge.pending)
+        services: Any = UnauthenticatedServices(self._dispatcher.pending)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)
         if self._reflection:
             servicer = reflection.aio.ReflectionServicer((*_SERVICES, _HEALTH_NAME, reflection.SERVICE_NAME))

@@ -14,11 +14,11 @@ from typing import Final
 import msgspec
 
 from sybline import limits
-from sybline.api.error_texts import CallError, no_session, refuse
+from sybline.api.errors import CallError, call_error, no_session
 from sybline.auth.session_store import SessionStore, StoredSession, StoreUnreachable
 from sybline.clock import Clock
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.accounts.outside import RANDOM_BYTES, SINCE_VERSION, outside_consumer
+from sybline.state_machine.accounts.outside import RANDOM_BYTES, SINCE_VERSION, external_consumer
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 
@@ -108,7 +108,7 @@ class StoredSessions:
 
     def _caller(self, session: StoredSession) -> Caller:
         skew_ms = 0 if session.cluster == self._cluster_id else CLOCK_SKEW_MS
-        return Caller(session.user, outside_consumer(session.random, max(0, session.began_ms - skew_ms)))
+        return Caller(session.user, external_consumer(session.random, max(0, session.began_ms - skew_ms)))
 
     # --- login and logout ---
     async def open(self, user: str, began_ms: int, token_hash: bytes, token_ms: int, older_hash: bytes) -> bool:
@@ -199,4 +199,6 @@ class StoredSessions:
 
 def unreachable() -> CallError:
     """Return the error for an unreachable store. It must not make clients log in again (S-3)."""
-    return refuse("UNAVAILABLE", "session store is unreachable", reason="SESSION_STORE_UNREACHABLE", retry_after_s=1.0)
+    return call_error(
+        "UNAVAILABLE", "session store is unreachable", reason="SESSION_STORE_UNREACHABLE", retry_after_s=1.0
+    )

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.api.error_texts import BYTES_MAX, CallError, Word, refuse
+from sybline.api.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.v1 import mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.
@@ -22,13 +22,13 @@ _MILLISECONDS: Final = re.compile(r"[0-9]{1,9}")
 
 def invalid(field: str, template: str, *values: str | int) -> CallError:
     """Return the error of a malformed or out-of-range field."""
-    return refuse("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field)
+    return call_error("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field)
 
 
 def too_large(field: str, template: str, *values: int) -> CallError:
     """Return the error for an oversized request or message. The last value is the limit."""
     facts = {BYTES_MAX: values[-1]}
-    return refuse("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, facts=facts)
+    return call_error("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, facts=facts)
 
 
 # --- names ---

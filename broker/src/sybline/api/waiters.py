@@ -14,8 +14,8 @@ from typing import Final
 
 from sybline import limits
 from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiParts
-from sybline.api.error_texts import refuse
+from sybline.api.context import ApiContext
+from sybline.api.errors import call_error
 from sybline.api.piggyback import PiggybackedAcks, PiggybackedLeases
 from sybline.clock import Clock
 from sybline.state_machine.machine import StateMachine
@@ -26,15 +26,15 @@ _RETRY_AFTER_S: Final = 1.0
 class LongCalls:
     """The open streams and long polls of this member."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self.ready = ReadyQueues(parts.machine, parts.clock)
         self.consumers = ConsumerDirectory(parts)
         self._consume_streams = 0
         parts.log.on_applied(self.ready.wake_consumers, is_awaited=self._awaits_messages)
         self.early = PiggybackedLeases(parts.machine)
-        parts.log.accompany(self.early)
+        parts.log.add_piggyback_source(self.early)
         self.acks = PiggybackedAcks(parts.log)
-        parts.log.accompany(self.acks)
+        parts.log.add_piggyback_source(self.acks)
         self._endings: set[asyncio.Event] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
         self.has_ended = False  # Whether this member is shutting down.
@@ -49,7 +49,7 @@ class LongCalls:
         if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or len(self._endings) >= limits.LONG_CALLS_MAX:
             text = "limit reached: {} open streams and waiting calls on this member, {} of them of user {}"
             values = (len(self._endings), self._open[user], user)
-            raise refuse("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_RETRY_AFTER_S)
+            raise call_error("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_RETRY_AFTER_S)
         ending = asyncio.Event()
         self._endings.add(ending)
         self._open[user] += 1

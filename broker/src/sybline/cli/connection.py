@@ -320,11 +320,11 @@ def _load(path: Path | None, variable: str) -> str:
     Raises:
         UsageError: the file is unreadable or empty, or the secret is not UTF-8.
     """
-    from sybline.tls.files import BadMaterial, read_file
+    from sybline.tls.files import TlsFileError, read_file
 
     try:
         secret = check_text(os.environ.get(variable, "")) if path is None else read_file(path).decode()
-    except BadMaterial as error:
+    except TlsFileError as error:
         raise UsageError(str(error)) from error
     except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
         raise UsageError(f"{path or variable}: not UTF-8 text") from error
@@ -350,11 +350,11 @@ def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Cert
         if own is None:
             return None
         ca, cert, key = own.ca, own.cert, own.key
-    from sybline.tls.files import BadMaterial
+    from sybline.tls.files import TlsFileError
 
     try:
         return load_certificates(ca, (cert, key) if cert and key else None, server_name=server_name)
-    except BadMaterial as error:
+    except TlsFileError as error:
         raise UsageError(str(error)) from error
 
 
@@ -363,12 +363,12 @@ def _read_server_name(path: Path) -> str:
     from cryptography.x509 import DNSName, IPAddress
 
     from sybline.tls.certificates import parse_certificates
-    from sybline.tls.files import BadMaterial, read_file
+    from sybline.tls.files import TlsFileError, read_file
     from sybline.tls.signing import names_of
 
     try:
         names = names_of(parse_certificates(read_file(path), path)[0])
-    except BadMaterial as error:
+    except TlsFileError as error:
         raise UsageError(str(error)) from error
     if names is None:
         return ""

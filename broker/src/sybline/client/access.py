@@ -46,7 +46,7 @@ def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: 
     for gRPC.
 
     Raises:
-        BadMaterial: a file cannot be read or used; the text names it.
+        TlsFileError: a file cannot be read or used; the text names it.
     """
     from sybline.tls.certificates import check_key, encode_certificates, parse_certificates
     from sybline.tls.files import read_file

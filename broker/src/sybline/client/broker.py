@@ -89,9 +89,9 @@ def __getattr__(name: str) -> Any:
 
 
 def _load_certificates(ca: Path | str, certificate: tuple[Path | str, Path | str] | None) -> Certificates:
-    from sybline.tls.files import BadMaterial
+    from sybline.tls.files import TlsFileError
 
     try:
         return load_certificates(Path(ca), certificate and (Path(certificate[0]), Path(certificate[1])))
-    except BadMaterial as error:
+    except TlsFileError as error:
         raise ValueError(str(error)) from error

@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 from pydantic import ValidationError
 
-from sybline.api.context import CommonSetting, SettingSource, WrongSetting
+from sybline.api.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.queue_options import FIELDS, QueueOptions
@@ -24,7 +24,7 @@ COMMON_KEYS: Final = tuple(path for path, key in KEYS.items() if key.is_common)
 _CHECK_S: Final = 60.0  # how often a member checks whether its configuration differs from the cluster
 
 
-class SettingsInForce:
+class EffectiveSettings:
     """The effective cluster-wide settings on this member."""
 
     def __init__(self, machine: Callable[[], StateMachine], own: Callable[[], Settings]) -> None:
@@ -87,7 +87,7 @@ class SettingsInForce:
         )
 
 
-async def tell_differences(find: Callable[[], tuple[str, ...]]) -> None:
+async def log_overridden_settings(find: Callable[[], tuple[str, ...]]) -> None:
     """Log the overridden values of this member's configuration at startup and whenever they change. Never returns.
 
     A changed file reaches the members at different times, so a later difference is logged only if two consecutive
@@ -111,7 +111,7 @@ def check_value(name: str, text: str) -> str:
     """Return a value for a common setting in the form in which it is stored.
 
     Raises:
-        WrongSetting: the value is not allowed.
+        InvalidSetting: the value is not allowed.
     """
     return show_setting(_parse(name, text))
 
@@ -129,7 +129,7 @@ def _with_common(own: Settings, common: CommonSettings) -> Settings:
         if name in COMMON_KEYS:
             try:
                 values[name] = _parse(name, text)
-            except WrongSetting as error:  # a member of another release stored it, so this one uses its own value
+            except InvalidSetting as error:  # a member of another release stored it, so this one uses its own value
                 log.warning("cluster_setting_not_usable", problem=str(error))
     return with_values(own, values)
 
@@ -143,7 +143,7 @@ def _parse(name: str, text: str) -> object:
     try:
         return getattr(model.model_validate({field: text}), field)
     except ValidationError as error:
-        raise WrongSetting(not_allowed(name, text, key.allowed)) from error
+        raise InvalidSetting(not_allowed(name, text, key.allowed)) from error
 
 
 def _text(settings: Settings, name: str) -> str:

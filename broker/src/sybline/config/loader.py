@@ -16,8 +16,8 @@ from pydantic_core import ErrorDetails
 
 from sybline import limits
 from sybline.addresses import split_address
+from sybline.config.compat.original_names import NAMES, find_missing, implied_by, read_original_names
 from sybline.config.compat.stored_paths import DATA_KEY, choose_paths
-from sybline.config.original_names import NAMES, find_missing, implied_by, read_original_names
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, not_allowed
 from sybline.config.settings import KEYS, Settings, value_of, with_values
 from sybline.config.sources import (

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sybline import limits
-from sybline.util.watched_files import BadContent
+from sybline.util.watched_files import InvalidContentError
 
 if TYPE_CHECKING:
     from sybline.config.settings import Settings
@@ -20,7 +20,7 @@ HIDDEN = "(not shown)"
 _PASSWORD_IN_URL: Final = re.compile(r"://[^/,]*@")
 
 
-class ConfigError(BadContent):
+class ConfigError(InvalidContentError):
     """The settings are invalid. `problems` has one line for each reason.
 
     `warnings` are those that a startup would also log. `settings` is set if the TLS settings are valid, so that the

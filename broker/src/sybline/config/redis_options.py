@@ -13,10 +13,10 @@ from sybline import limits
 from sybline.auth.session_store import SessionStore, StoreOptions, tls_context
 from sybline.config.settings import RedisSection, Settings, value_of, with_values
 from sybline.config.values import read_secret_text, split_redis_address
-from sybline.tls.files import BadMaterial, read_file
+from sybline.tls.files import TlsFileError, read_file
 from sybline.util.tasks import Pause
 from sybline.util.text import trim
-from sybline.util.watched_files import BadContent, WatchedFiles
+from sybline.util.watched_files import InvalidContentError, WatchedFiles
 
 log = structlog.get_logger(__name__)
 
@@ -33,7 +33,7 @@ class FollowedStore:
         """Read the files. The store connects with the first command.
 
         Raises:
-            BadMaterial: one of them cannot be used.
+            TlsFileError: one of them cannot be used.
         """
         self._settings = settings
         self._watched = WatchedFiles(self._read, self._build, _refused)
@@ -66,15 +66,15 @@ class FollowedStore:
                 try:
                     passwords[key] = SecretStr(trim(read_secret_text(content)))
                 except ValueError as error:
-                    raise BadMaterial(f"{key}_file: cannot be used: {error}") from error
+                    raise TlsFileError(f"{key}_file: cannot be used: {error}") from error
         options = store_options(with_values(self._settings, passwords))
         try:
             return options, tls_context(options)
         except OSError as error:  # the files changed since `store_options` checked them
-            raise BadMaterial(f"redis.cert_file and redis.key_file cannot be used: {error}") from error
+            raise TlsFileError(f"redis.cert_file and redis.key_file cannot be used: {error}") from error
 
 
-def _refused(error: BadContent) -> None:
+def _refused(error: InvalidContentError) -> None:
     log.error("redis_files_refused", reason=str(error), advice="correct them; the previous ones stay in use")
 
 
@@ -82,7 +82,7 @@ def store_options(settings: Settings) -> StoreOptions:
     """Return the options of the session store. The settings must have passed validation.
 
     Raises:
-        BadMaterial: a TLS file cannot be used.
+        TlsFileError: a TLS file cannot be used.
     """
     redis = settings.redis
     _check_pair(redis)
@@ -111,8 +111,8 @@ def _read_authorities(path: Path) -> str:
 
     try:
         return encode_certificates(parse_certificates(read_file(path), path)).decode()
-    except BadMaterial as error:
-        raise BadMaterial(f"redis.ca_file: {error}") from error
+    except TlsFileError as error:
+        raise TlsFileError(f"redis.ca_file: {error}") from error
 
 
 def _check_pair(redis: RedisSection) -> None:
@@ -122,6 +122,6 @@ def _check_pair(redis: RedisSection) -> None:
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(redis.cert_file, redis.key_file)
     except ssl.SSLError as error:
-        raise BadMaterial(f"{named}: {(error.reason or 'no PEM').lower().replace('_', ' ')}") from error
+        raise TlsFileError(f"{named}: {(error.reason or 'no PEM').lower().replace('_', ' ')}") from error
     except OSError as error:
-        raise BadMaterial(f"{named}: {error.strerror}") from error
+        raise TlsFileError(f"{named}: {error.strerror}") from error

@@ -18,7 +18,7 @@ from sybline.config.settings import KEYS, Settings, show_setting, value_of, with
 from sybline.config.sources import ALTERNATIVES
 from sybline.config.validation import find_conflicts
 from sybline.util.tasks import Pause
-from sybline.util.watched_files import BadContent, WatchedFiles
+from sybline.util.watched_files import InvalidContentError, WatchedFiles
 
 log = structlog.get_logger(__name__)
 
@@ -119,7 +119,7 @@ class LiveSettings:
         if split.pending:
             log.warning("settings_need_restart", keys=list(split.pending))
 
-    def _log_rejection(self, error: BadContent) -> None:
+    def _log_rejection(self, error: InvalidContentError) -> None:
         log.error("settings_refused", problems=_problems(error), kept_sha256=self.sha256)
 
 
@@ -128,5 +128,5 @@ def _describe(path: str, before: Settings, after: Settings) -> str:
     return f"{path}: {old or 'none'} -> {new or 'none'}"
 
 
-def _problems(error: BadContent) -> list[str]:
+def _problems(error: InvalidContentError) -> list[str]:
     return [*error.problems] if isinstance(error, ConfigError) else [str(error)]

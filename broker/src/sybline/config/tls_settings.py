@@ -34,7 +34,7 @@ def load_tls(settings: Settings, clock: Clock) -> "MemberTls | None":
     """Return the certificates for the listeners, or None if TLS is off.
 
     Raises:
-        BadMaterial: a file is missing, or cannot be used.
+        TlsFileError: a file is missing, or cannot be used.
     """
     tls = settings.tls
     if not tls.enabled:

@@ -5,7 +5,7 @@ from itertools import combinations
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.config.original_names import original_name_of
+from sybline.config.compat.original_names import original_name_of
 from sybline.config.problems import Problem, show
 from sybline.config.settings import KEYS, Settings, value_of
 from sybline.config.values import split_redis_address

@@ -22,7 +22,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
-from sybline.api.error_texts import CallError, Word
+from sybline.api.errors import CallError, Word
 from sybline.api.validation import invalid
 from sybline.client.errors import read_reason
 from sybline.client.listing import list_all
@@ -42,7 +42,7 @@ from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.queue_options import FIELDS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
-from sybline.rest.json_messages import read_message, show_message
+from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
 from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -158,7 +158,7 @@ class Console:
             response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
         cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
         return JSONResponse(
-            {**show_message(response), "cluster": cluster, "problem": self._explain_plain_http(request)}
+            {**message_to_json(response), "cluster": cluster, "problem": self._explain_plain_http(request)}
         )
 
     def _session(self, request: Request) -> UserSession:
@@ -211,7 +211,7 @@ class Console:
         response: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", call_request)
         [shown] = self._show([response.queue])
         ready, rates_in, rates_out = self._history.rings(response.queue.name)
-        queue = show_message(response.queue)
+        queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     # --- changes ---
@@ -227,7 +227,7 @@ class Console:
             await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         call_request = read_message(await read_body(request), GetMessageClass(method.input_type)())
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
-        return JSONResponse(show_message(await session.call(name, call_request, within_s=CALL_S)))
+        return JSONResponse(message_to_json(await session.call(name, call_request, within_s=CALL_S)))
 
 
 async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:

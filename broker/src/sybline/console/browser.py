@@ -15,7 +15,7 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from sybline.api.error_texts import quote
+from sybline.api.errors import quote
 from sybline.api.validation import invalid
 
 BASE_HEADER: Final = "Sybline-Console"

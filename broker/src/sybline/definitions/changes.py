@@ -12,9 +12,9 @@ from sybline.definitions.model import (
     OWNER_LIMITS,
     SECTIONS,
     SIDES,
-    BadDefinitions,
     Definition,
     Definitions,
+    InvalidDefinitions,
 )
 from sybline.queue_options import FIELDS, QueueOptions
 from sybline.state_machine.access import NOBODY
@@ -62,7 +62,7 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         caller: The user that makes the changes. It is not deleted.
 
     Raises:
-        BadDefinitions: no calls can do that.
+        InvalidDefinitions: no calls can do that.
     """
     users = {name: [*_change_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
     own = users.pop(caller, [])
@@ -145,14 +145,14 @@ def _stays_disabled(has: Definition | None, user: Definition) -> bool:
 def _change_user(name: str, has: Definition | None, user: Definition) -> Iterator[Change]:
     listed = user.get("roles", [])
     if DENY in listed and user.get("disabled") is False:
-        raise BadDefinitions(f"user {name}: `disabled: false` contradicts the role {DENY}")
+        raise InvalidDefinitions(f"user {name}: `disabled: false` contradicts the role {DENY}")
     is_disabled = DENY in listed or user.get("disabled") or _stays_disabled(has, user)
     # Roles are assigned one by one. With DENY first, a disabled user can do nothing in between.
     roles = [*dict.fromkeys([DENY, *listed] if is_disabled else listed)]
     if has is None:
         password, password_hash = user.get("password"), user.get("password_hash")
         if not password and not password_hash:
-            raise BadDefinitions(f"user {name} is new and needs a password_file or a password_hash")
+            raise InvalidDefinitions(f"user {name} is new and needs a password_file or a password_hash")
         new = accounts_pb2.CreateUserRequest(username=name, password=password, password_hash=password_hash, roles=roles)
         yield Change(f"create user {name} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new)
         return
@@ -225,7 +225,9 @@ def _inherit_limits(owner: Definition) -> Definition:
 
 def _check_dead_letter_queue(name: str, given: Definition) -> None:
     if any(map(given.get, (*OWNER_LIMITS, "dead_letters"))):
-        raise BadDefinitions(f"queue {name} is a dead-letter queue, which has neither max_attempts nor dead_letters")
+        raise InvalidDefinitions(
+            f"queue {name} is a dead-letter queue, which has neither max_attempts nor dead_letters"
+        )
 
 
 def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
@@ -237,7 +239,9 @@ def _change_dead_letter_queue(name: str, has: Definition, given: Definition, def
 def _change_queue(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     pb = queues_pb2
     if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
-        raise BadDefinitions(f"queue {name}: dead_letters cannot change; make another queue, or delete this one first")
+        raise InvalidDefinitions(
+            f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
+        )
     yield from _change_access(name, has, queue)  # before a new routing key brings messages
     old, new = ({key: str(each[key]) for key in _LIMITS if each.get(key)} for each in (has, queue))
     if differences := _show_differences(old, new):
@@ -276,7 +280,9 @@ def _delete_queues(current: Definitions, wanted: Definitions) -> Iterator[Change
     for name in sorted(current.queues):  # so a queue comes before its dead-letter queue
         owner = current.find_owner(name)
         if name in wanted.queues and owner is not None and owner not in wanted.queues:
-            raise BadDefinitions(f"the file names the dead-letter queue {name}, so it must name its queue {owner} too")
+            raise InvalidDefinitions(
+                f"the file names the dead-letter queue {name}, so it must name its queue {owner} too"
+            )
         if name not in wanted.queues and wanted.find_owner(name) is None:
             stored = current.stored.get(name)
             held = f"with {stored:,} message{'s' * (stored > 1)}" if stored else ""

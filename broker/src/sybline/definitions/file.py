@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
-from sybline.definitions.model import SECTIONS, SIDES, BadDefinitions, Definition, Definitions
+from sybline.definitions.model import SECTIONS, SIDES, Definition, Definitions, InvalidDefinitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
 from sybline.queue_options import FIELDS
@@ -23,27 +23,27 @@ _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
-ReadFile = Callable[[str], bytes]  # returns the content of a password file, or raises BadDefinitions
+ReadFile = Callable[[str], bytes]  # returns the content of a password file, or raises InvalidDefinitions
 
 
 def read_bytes(path: Path) -> bytes:
     """Return the content of a file, but no more than `parse_text` needs to see that it is too large.
 
     Raises:
-        BadDefinitions: it cannot be read.
+        InvalidDefinitions: it cannot be read.
     """
     try:
         with path.open("rb") as file:
             return file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise BadDefinitions(f"{path}: {error.strerror}") from error
+        raise InvalidDefinitions(f"{path}: {error.strerror}") from error
 
 
 def parse_definitions(path: Path, raw: bytes) -> Definitions:
     """Return the definitions in a file with this content, and the passwords in the files that it names.
 
     Raises:
-        BadDefinitions: the file is invalid. The text names the line.
+        InvalidDefinitions: the file is invalid. The text names the line.
     """
     return parse_text(str(path), raw, lambda name: read_password_file(path.parent / name))
 
@@ -52,14 +52,14 @@ def parse_text(where: str, raw: bytes, read_file: ReadFile) -> Definitions:
     """Return the definitions in a JSON or YAML text. An empty text has no sections.
 
     Raises:
-        BadDefinitions: the text is invalid. The message begins with `where`.
+        InvalidDefinitions: the text is invalid. The message begins with `where`.
     """
     if len(raw) > FILE_BYTES_MAX:
-        raise BadDefinitions(f"{where}: larger than {FILE_BYTES_MAX} bytes")
+        raise InvalidDefinitions(f"{where}: larger than {FILE_BYTES_MAX} bytes")
     try:
         document = read_json_or_yaml(raw, where, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
-        raise BadDefinitions(error.describe(where)) from error
+        raise InvalidDefinitions(error.describe(where)) from error
     return read_document(where, document, read_file)
 
 
@@ -86,48 +86,48 @@ def read_password(path: Path, user: str, file: str) -> str:
     """Return the password in the file that the definitions file `path` names for a user.
 
     Raises:
-        BadDefinitions: there is none, or it cannot be read.
+        InvalidDefinitions: there is none, or it cannot be read.
     """
     try:
         return _decode_password(file, read_password_file(path.parent / file))
-    except BadDefinitions as error:
-        raise BadDefinitions(f"{path}: users: {user}: {error}") from error
+    except InvalidDefinitions as error:
+        raise InvalidDefinitions(f"{path}: users: {user}: {error}") from error
 
 
 def read_password_file(path: Path) -> bytes:
     """Return the content of a password file.
 
     Raises:
-        BadDefinitions: it cannot be read.
+        InvalidDefinitions: it cannot be read.
     """
-    from sybline.tls.files import BadMaterial, read_file
+    from sybline.tls.files import TlsFileError, read_file
 
     try:
         return read_file(path)
-    except BadMaterial as error:
-        raise BadDefinitions(str(error)) from error
+    except TlsFileError as error:
+        raise InvalidDefinitions(str(error)) from error
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Entry:
-    """A value and its place in a document. Each `as_…` returns it with the expected type, or raises BadDefinitions."""
+    """A value and its place in a document. Each `as_…` returns it with that type, or raises InvalidDefinitions."""
 
     where: str
     document: Document
     path: KeyPath
     value: Any
 
-    def error(self, reason: str, *, at: str | None = None) -> BadDefinitions:
+    def error(self, reason: str, *, at: str | None = None) -> InvalidDefinitions:
         """Return an error that names the line of this entry, or that of its key `at`."""
         line = self.document.find_line(self.path if at is None else (*self.path, at))
         place = self.where if line is None else f"{self.where} line {line}"
         names = (key[:_SHOWN_NAME_CHARACTERS_MAX] for key in self.path if isinstance(key, str))
-        return BadDefinitions(escape_controls(": ".join((place, *names, reason))))
+        return InvalidDefinitions(escape_controls(": ".join((place, *names, reason))))
 
     def _child(self, key: str | int) -> "_Entry":
         return _Entry(self.where, self.document, (*self.path, key), self.value[key])
 
-    def _wrong_type(self, expected: str) -> BadDefinitions:
+    def _wrong_type(self, expected: str) -> InvalidDefinitions:
         """Return the error for a value that cannot be a secret."""
         if isinstance(self.value, dict | list):
             return self.error(f"must be {expected}")
@@ -227,7 +227,7 @@ def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:
         raise entry.error("password_file must not contain a NUL character")
     try:
         return {**user, "password": _decode_password(file, read_file(file))}
-    except BadDefinitions as error:
+    except InvalidDefinitions as error:
         raise entry.error(str(error)) from error
 
 
@@ -235,15 +235,15 @@ def _decode_password(file: str, raw: bytes) -> str:
     try:
         password = trim(raw.decode())
     except UnicodeDecodeError:
-        raise BadDefinitions(f"{file}: not UTF-8 text") from None  # the cause holds the password
+        raise InvalidDefinitions(f"{file}: not UTF-8 text") from None  # the cause holds the password
     if not password:
-        raise BadDefinitions(f"{file}: empty")
+        raise InvalidDefinitions(f"{file}: empty")
     return password
 
 
 def _read_settings(section: _Entry) -> dict[str, str]:
     """Return settings with their values as the cluster stores them. Null is "none"."""
-    from sybline.api.context import WrongSetting
+    from sybline.api.context import InvalidSetting
     from sybline.config.common import COMMON_KEYS, check_value
 
     section.as_fields(sorted(COMMON_KEYS))
@@ -255,6 +255,6 @@ def _read_settings(section: _Entry) -> dict[str, str]:
         text = "" if entry.value is None else str(entry.value if number is None else number)
         try:
             settings[name] = check_value(name, text)
-        except WrongSetting as error:
+        except InvalidSetting as error:
             raise section.error(str(error), at=name) from error
     return settings

@@ -30,7 +30,7 @@ DEAD_LETTER_LIMITS: Final = tuple(each.key for each in FIELDS if each.applies_to
 OWNER_LIMITS: Final = tuple(each.key for each in FIELDS if not each.applies_to_dead_letters)
 
 
-class BadDefinitions(Exception):
+class InvalidDefinitions(Exception):
     """Definitions cannot be used. The text is one line with the place and the reason."""
 
 

@@ -8,17 +8,17 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.api.error_texts import CallError, Word, build_text
+from sybline.api.errors import CallError, Word, build_text
 from sybline.api.validation import invalid
 from sybline.client.listing import Calling
-from sybline.definitions.applying import check_not_empty, fetch_definitions, plan_changes
 from sybline.definitions.changes import Change
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
-from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.planning import check_not_empty, fetch_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
-from sybline.rest.calls import Answering, call_method, read_body
-from sybline.rest.openapi import DEFAULT_ANSWER
+from sybline.rest.calls import Dispatch, call_method, read_body
+from sybline.rest.openapi import DEFAULT_RESPONSE
 from sybline.rest.operations import Operation, build_routes
 from sybline.v1 import accounts_pb2
 
@@ -27,28 +27,28 @@ _SOURCE: Final = "definitions"  # the body, in errors
 _SWITCHES: Final = {"1": True, "true": True, "0": False, "false": False}
 
 
-def definition_routes(answering: Answering) -> Iterator[Route]:
+def definition_routes(dispatch: Dispatch) -> Iterator[Route]:
     """Yield the routes."""
-    export = Operation(partial(_export, answering), query=("password_hashes",))
-    apply = Operation(partial(_apply, answering), query=("dry_run", "delete"), reads_body=True)
+    export = Operation(partial(_export, dispatch), query=("password_hashes",))
+    apply = Operation(partial(_apply, dispatch), query=("dry_run", "delete"), reads_body=True)
     return build_routes({_PATH: {"GET": export, "POST": apply}})
 
 
-async def _export(answering: Answering, request: Request) -> Response:
+async def _export(dispatch: Dispatch, request: Request) -> Response:
     found = await fetch_definitions(
-        _bind_caller(answering, request), password_hashes=_read_switch(request, "password_hashes")
+        _bind_caller(dispatch, request), password_hashes=_read_switch(request, "password_hashes")
     )
     return JSONResponse(found.as_content())
 
 
-async def _apply(answering: Answering, request: Request) -> Response:
-    call = _bind_caller(answering, request)
+async def _apply(dispatch: Dispatch, request: Request) -> Response:
+    call = _bind_caller(dispatch, request)
     await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # authenticate before reading the body
     is_dry_run, delete = _read_switch(request, "dry_run"), _read_switch(request, "delete")
     try:
         wanted = _read_definitions(await read_body(request))
         plan = await plan_changes(call, wanted, delete=delete, is_dry_run=is_dry_run)
-    except BadDefinitions as error:
+    except InvalidDefinitions as error:
         cause = error.__cause__
         if isinstance(cause, CallError):
             raise _with_text(cause, str(error)) from error
@@ -63,7 +63,7 @@ def _read_definitions(body: bytes) -> Definitions:
     try:
         document = read_json(body, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
-        raise BadDefinitions(error.describe(_SOURCE)) from error
+        raise InvalidDefinitions(error.describe(_SOURCE)) from error
     wanted = read_document(_SOURCE, document, _reject_file)
     check_not_empty(_SOURCE, wanted)
     return wanted
@@ -71,7 +71,7 @@ def _read_definitions(body: bytes) -> Definitions:
 
 def _reject_file(_name: str) -> bytes:
     """Reject a password file, because it would be read on the member."""
-    raise BadDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
+    raise InvalidDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
 
 
 async def _apply_changes(call: Calling, changes: list[Change]) -> None:
@@ -90,9 +90,9 @@ def _with_text(error: CallError, text: str) -> CallError:
     return reworded
 
 
-def _bind_caller(answering: Answering, request: Request) -> Calling:
+def _bind_caller(dispatch: Dispatch, request: Request) -> Calling:
     async def call(method: str, message: Any) -> Any:
-        return await call_method(answering, request, method if "." in method else f"Admin.{method}", message)
+        return await call_method(dispatch, request, method if "." in method else f"Admin.{method}", message)
 
     return call
 
@@ -142,5 +142,5 @@ def _switch(name: str) -> dict[str, Any]:
 def _responses(schema: dict[str, Any]) -> dict[str, Any]:
     return {
         "200": {"description": "done", "content": {"application/json": {"schema": schema}}},
-        "default": DEFAULT_ANSWER,
+        "default": DEFAULT_RESPONSE,
     }

@@ -3,11 +3,11 @@
 A member calls this before it starts with a definitions file, and the operator before it lets members restart with one.
 """
 
-from sybline.api.error_texts import CallError, build_text
+from sybline.api.errors import CallError, build_text
 from sybline.api.validation import check_queue_name, check_role_document, check_routing_key, check_user_name
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.definitions.model import Definitions, InvalidDefinitions
 from sybline.state_machine.commands import Permission
 
 
@@ -15,16 +15,16 @@ def check_rules(where: str, wanted: Definitions) -> None:
     """Check definitions from a file.
 
     Raises:
-        BadDefinitions: no cluster would accept them. The message begins with `where`.
+        InvalidDefinitions: no cluster would accept them. The message begins with `where`.
     """
     try:
         _check(wanted)
     except CallError as error:
-        raise BadDefinitions(f"{where}: {error.text}") from error
+        raise InvalidDefinitions(f"{where}: {error.text}") from error
     except BadRoleDocument as error:
-        raise BadDefinitions(f"{where}: {build_text(error.template, *error.values)}") from error
+        raise InvalidDefinitions(f"{where}: {build_text(error.template, *error.values)}") from error
     except BadPasswordHash as error:
-        raise BadDefinitions(f"{where}: {error}") from error
+        raise InvalidDefinitions(f"{where}: {error}") from error
 
 
 def _check(wanted: Definitions) -> None:

@@ -41,7 +41,7 @@ class ChangeReason(Enum):
     LIMIT = "limit"
 
 
-class ChangeRefused(NotApplied):
+class ChangeRejected(NotApplied):
     """A membership change was definitely not made."""
 
     status = "FAILED_PRECONDITION"
@@ -154,7 +154,7 @@ def changed(configuration: Configuration, change: MemberChange) -> Configuration
     """Return the configuration after a change.
 
     Raises:
-        ChangeRefused: the change does not fit this configuration.
+        ChangeRejected: the change does not fit this configuration.
     """
     match change:
         case AddLearner():
@@ -173,13 +173,13 @@ def with_learner(configuration: Configuration, member: int, name: str, address: 
     """Return the configuration with one more learner.
 
     Raises:
-        ChangeRefused: ALREADY_MEMBER, ADDRESS_TAKEN, LIMIT.
+        ChangeRejected: ALREADY_MEMBER, ADDRESS_TAKEN, LIMIT.
     """
     if configuration.get(member) is not None:
-        raise ChangeRefused(ChangeReason.ALREADY_MEMBER, f"member {member} is in the cluster")
+        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is in the cluster")
     if len(configuration.members) >= limits.MEMBERS_MAX:
         text = f"the cluster has {limits.MEMBERS_MAX} members, as many as it can have"
-        raise ChangeRefused(ChangeReason.LIMIT, text)
+        raise ChangeRejected(ChangeReason.LIMIT, text)
     _check_address_is_free(configuration, member, address)
     learner = MemberInfo(member, name, address, voter=False)
     return _next(configuration, (*configuration.members, learner))
@@ -189,11 +189,11 @@ def with_promoted(configuration: Configuration, member: int) -> Configuration:
     """Return the configuration after a learner became a voter.
 
     Raises:
-        ChangeRefused: UNKNOWN_MEMBER, ALREADY_MEMBER (it is a voter).
+        ChangeRejected: UNKNOWN_MEMBER, ALREADY_MEMBER (it is a voter).
     """
     found = _find(configuration, member)
     if found.voter:
-        raise ChangeRefused(ChangeReason.ALREADY_MEMBER, f"member {member} is a voter")
+        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is a voter")
     return _replaced(configuration, structs.replace(found, voter=True))
 
 
@@ -201,12 +201,12 @@ def without(configuration: Configuration, member: int) -> Configuration:
     """Return the configuration without a member.
 
     Raises:
-        ChangeRefused: UNKNOWN_MEMBER, LAST_VOTER.
+        ChangeRejected: UNKNOWN_MEMBER, LAST_VOTER.
     """
     _find(configuration, member)
     if configuration.voters == {member}:
         text = f"member {member} is the only voter: no other member could lead"
-        raise ChangeRefused(ChangeReason.LAST_VOTER, text)
+        raise ChangeRejected(ChangeReason.LAST_VOTER, text)
     kept = tuple(each for each in configuration.members if each.id != member)
     return _next(configuration, kept)
 
@@ -215,7 +215,7 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
     """Return the configuration with a new address for a member.
 
     Raises:
-        ChangeRefused: UNKNOWN_MEMBER, ADDRESS_TAKEN.
+        ChangeRejected: UNKNOWN_MEMBER, ADDRESS_TAKEN.
     """
     found = _find(configuration, member)
     _check_address_is_free(configuration, member, address)
@@ -230,7 +230,7 @@ def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
 def _find(configuration: Configuration, member: int) -> MemberInfo:
     found = configuration.get(member)
     if found is None:
-        raise ChangeRefused(ChangeReason.UNKNOWN_MEMBER, f"there is no member {member}")
+        raise ChangeRejected(ChangeReason.UNKNOWN_MEMBER, f"there is no member {member}")
     return found
 
 
@@ -238,7 +238,7 @@ def _check_address_is_free(configuration: Configuration, member: int, address: s
     for each in configuration.members:
         if address and each.address == address and each.id != member:
             text = f"member {each.id} has the address {address}"
-            raise ChangeRefused(ChangeReason.ADDRESS_TAKEN, text)
+            raise ChangeRejected(ChangeReason.ADDRESS_TAKEN, text)
 
 
 def _replaced(configuration: Configuration, member: MemberInfo) -> Configuration:

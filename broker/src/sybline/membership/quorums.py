@@ -6,7 +6,7 @@ Raft stays correct without these checks. They keep an administrator from causing
 from collections.abc import Set as AbstractSet
 
 from sybline import limits
-from sybline.membership.configuration import ChangeReason, ChangeRefused, Configuration
+from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration
 
 
 def needed(voters: int) -> int:
@@ -32,24 +32,24 @@ def check_promotion(member: int, *, lag_entries: int, heard_age_s: float, heard_
     """Reject the promotion of a learner that is not healthy.
 
     Raises:
-        ChangeRefused: NOT_CAUGHT_UP.
+        ChangeRejected: NOT_CAUGHT_UP.
     """
     if heard_age_s > heard_s:
         text = f"the leader does not hear member {member}"
-        raise ChangeRefused(ChangeReason.NOT_CAUGHT_UP, text)
+        raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
     if lag_entries > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
         text = f"member {member} lacks {lag_entries} entries, more than {limits.CAUGHT_UP_LAG_ENTRIES_MAX}"
-        raise ChangeRefused(ChangeReason.NOT_CAUGHT_UP, text)
+        raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
 
 
 def check_quorum(after: Configuration, fit: AbstractSet[int]) -> None:
     """Reject a change that would leave too few healthy voters.
 
     Raises:
-        ChangeRefused: WOULD_BREAK_QUORUM.
+        ChangeRejected: WOULD_BREAK_QUORUM.
     """
     voters = after.voters
     healthy, quorum = len(voters & fit), needed(len(voters))
     if healthy < quorum:
         text = f"{healthy} of the {len(voters)} voters there would be are healthy and caught up, the quorum is {quorum}"
-        raise ChangeRefused(ChangeReason.WOULD_BREAK_QUORUM, text)
+        raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)

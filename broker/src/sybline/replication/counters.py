@@ -40,8 +40,8 @@ class StorageUse:
     # Files that were rewritten without their dead messages, since the start or the last snapshot.
     cold_rewrites: int = 0
     checkpoint_bytes: int = 0
-    image_received_bytes: int = 0
-    image_bytes: int = 0  # 0 if no snapshot is being received
+    snapshot_received_bytes: int = 0
+    snapshot_bytes: int = 0  # 0 if no snapshot is being received
 
 
 class Counters:
@@ -52,14 +52,14 @@ class Counters:
         "entries_applied",
         "forwarded_in",
         "forwarded_out",
-        "handshakes_refused",
-        "images_installed",
+        "handshakes_rejected",
         "leader_changes",
         "peer_accept_errors",
         "peer_connections_lost",
-        "peer_frames_refused",
+        "peer_frames_rejected",
         "peer_stalled",
-        "proposals_refused",
+        "proposals_rejected",
+        "snapshots_installed",
         "ticks_proposed",
     )
 
@@ -68,12 +68,12 @@ class Counters:
         self.entries_applied = 0
         self.forwarded_in = 0  # proposals that other members forwarded to this leader
         self.forwarded_out = 0  # own proposals sent to the leader
-        self.handshakes_refused = 0  # in either direction
+        self.handshakes_rejected = 0  # in either direction
         self.leader_changes = 0
         self.peer_accept_errors = 0
         self.peer_connections_lost = 0
-        self.peer_frames_refused = 0  # connections closed for a frame that does not parse
+        self.peer_frames_rejected = 0  # connections closed for a frame that does not parse
         self.peer_stalled = 0  # connections closed because the peer left too much unread
-        self.proposals_refused = 0  # proposals that were definitely not appended here
-        self.images_installed = 0
+        self.proposals_rejected = 0  # proposals that were definitely not appended here
+        self.snapshots_installed = 0
         self.ticks_proposed = 0

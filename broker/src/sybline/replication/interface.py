@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 from msgspec import Struct
 
 from sybline.membership.configuration import Configuration, MemberChange, MemberInfo
-from sybline.replication.pressure import Shortage
+from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.replies import AnyReply
@@ -28,8 +28,8 @@ class PeerStatus:
     lag_entries: int
     last_response_age_s: float
     connected: bool
-    image_sent_bytes: int = 0  # of the snapshot that is being sent to it
-    image_bytes: int = 0  # 0 if no snapshot is being sent to it
+    snapshot_sent_bytes: int = 0  # of the snapshot that is being sent to it
+    snapshot_bytes: int = 0  # 0 if no snapshot is being sent to it
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ class Add(Protocol):
     def __call__(self, command: AnyCommand, *, deadline_s: float) -> "Future[AnyReply]": ...
 
 
-class Companion(Protocol):
+class PiggybackSource(Protocol):
     """Piggybacks commands on those of other callers, so that one commit stores both. Its methods must be quick."""
 
     def proposed(self, command: AnyCommand) -> None:
@@ -156,10 +156,10 @@ class ReplicatedLog(Protocol):
     def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
         """Register `hear` to be called whenever entries were applied here. It must be quick.
 
-        While `is_awaited` returns False, commit notifications to this member may be delayed by `limits.NEWS_S`.
+        While `is_awaited` returns False, commit notices may be delayed by `limits.COMMIT_NOTICE_DELAY_S`.
         """
 
-    def accompany(self, source: Companion) -> None:
+    def add_piggyback_source(self, source: PiggybackSource) -> None:
         """Register a source of commands that piggyback on those of other callers."""
 
     def payload(self, index: int) -> bytes:
@@ -203,7 +203,7 @@ class ReplicatedLog(Protocol):
         made even if too few voters are healthy. A leader that is to be removed transfers leadership first.
 
         Raises:
-            ChangeRefused: the change was definitely not made; the error names the reason.
+            ChangeRejected: the change was definitely not made; the error names the reason.
             NoLeader, NotProposed: the change was definitely not made.
             OutcomeUnknown: the change may have been made; compare the version of the configuration.
         """
@@ -218,7 +218,7 @@ class ReplicatedLog(Protocol):
     def voters_awaited(self) -> int:
         """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
 
-    def shortage(self) -> Shortage | None:
+    def shortage(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
 
 

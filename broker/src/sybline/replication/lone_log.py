@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 
 from sybline.clock import Clock
 from sybline.errors import Unreachable
-from sybline.membership.configuration import ChangeReason, ChangeRefused, Configuration, MemberChange, MemberInfo
+from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration, MemberChange, MemberInfo
 from sybline.replication.calls import codec
-from sybline.replication.interface import Companion, MemberIdentity, Membership, MemberView, ReplicationStatus
-from sybline.replication.pressure import Shortage
+from sybline.replication.interface import MemberIdentity, Membership, MemberView, PiggybackSource, ReplicationStatus
+from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
@@ -70,7 +70,7 @@ class LoneLog:
         """Call `hear` after each command."""
         self._hear.append(hear)
 
-    def accompany(self, source: Companion) -> None:
+    def add_piggyback_source(self, source: PiggybackSource) -> None:
         """Do nothing: each command is applied immediately, so there is no batch to piggyback on."""
 
     def payload(self, index: int) -> bytes:
@@ -100,7 +100,7 @@ class LoneLog:
             peers=(),
         )
 
-    def shortage(self) -> Shortage | None:
+    def shortage(self) -> ResourceAlarm | None:
         """Return None, because there are no resource alarms."""
         return None
 
@@ -137,7 +137,7 @@ class LoneLog:
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
         """Reject the change."""
-        raise ChangeRefused(ChangeReason.LIMIT, "a broker for tests has one member")
+        raise ChangeRejected(ChangeReason.LIMIT, "a broker for tests has one member")
 
     async def identify(self, address: str, *, deadline_s: float) -> MemberIdentity:
         """Raise `Unreachable`, because there is no other member."""

@@ -20,14 +20,14 @@ from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
     AppliedHook,
-    Companion,
     MemberIdentity,
     Membership,
     NoteHook,
+    PiggybackSource,
     ReplicatedLog,
     ReplicationStatus,
 )
-from sybline.replication.pressure import Marks, Shortage
+from sybline.replication.pressure import Marks, ResourceAlarm
 from sybline.replication.raft.member_changes import draw_cluster_uid
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.commands import AnyCommand
@@ -57,7 +57,7 @@ class Member(ReplicatedLog):
         self._edge = FailStopEdge(die, describe=self._describe_activity)
         self._engine: Engine | None = None
         self._applied_hooks: list[AppliedHook] = []
-        self._piggyback_sources: list[Companion] = []
+        self._piggyback_sources: list[PiggybackSource] = []
         self.counters = Counters()
 
     # --- start and stop ---
@@ -239,7 +239,7 @@ class Member(ReplicatedLog):
         """Call `hear` from now on whenever entries were applied here; see `ReplicatedLog`."""
         self._applied_hooks.append(AppliedHook(hear, is_awaited))
 
-    def accompany(self, source: Companion) -> None:
+    def add_piggyback_source(self, source: PiggybackSource) -> None:
         """Register a source of piggybacked commands; see `ReplicatedLog`."""
         self._piggyback_sources.append(source)
 
@@ -309,7 +309,7 @@ class Member(ReplicatedLog):
         """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
         return 0 if self._engine is None else self._engine.node.configuration.voters_awaited
 
-    def shortage(self) -> Shortage | None:
+    def shortage(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
         engine = self._engine
         return None if engine is None else engine.pressure.shortage(engine.route.leader)
@@ -325,9 +325,9 @@ class Member(ReplicatedLog):
         """Return the port that peers connect to."""
         return self._working().transport.port
 
-    def judge_by(self, marks: Marks) -> None:
+    def set_watermarks(self, marks: Marks) -> None:
         """Change the disk and memory watermarks. Call this after `start`."""
-        self._working().resources.judge_by(marks)
+        self._working().resources.set_watermarks(marks)
 
     @property
     def resources(self) -> ResourceUse:

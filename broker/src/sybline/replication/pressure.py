@@ -19,7 +19,7 @@ class Resource(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Shortage:
+class ResourceAlarm:
     """The resource alarm that blocks publishes."""
 
     member: int
@@ -79,7 +79,7 @@ class Pressure:
         """Return the resources for which a member has reported an alarm."""
         return self._short.get(member, frozenset())
 
-    def shortage(self, leader: int | None) -> Shortage | None:
+    def shortage(self, leader: int | None) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none.
 
         Publishes are blocked when the leader has an alarm, or when the members without one are fewer than a quorum.
@@ -90,5 +90,5 @@ class Pressure:
             return self._first_of(min(self._short))
         return None
 
-    def _first_of(self, member: int) -> Shortage:
-        return Shortage(member, next(each for each in Resource if each in self._short[member]))
+    def _first_of(self, member: int) -> ResourceAlarm:
+        return ResourceAlarm(member, next(each for each in Resource if each in self._short[member]))

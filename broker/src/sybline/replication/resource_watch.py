@@ -16,7 +16,7 @@ import structlog
 
 from sybline import limits
 from sybline.replication.pressure import Marks, Pressure, Resource
-from sybline.util.process import give_back_memory, open_files, open_files_max, resident_bytes
+from sybline.util.process import open_files, open_files_max, release_free_memory, resident_bytes
 
 log = structlog.get_logger(__name__)
 
@@ -102,7 +102,7 @@ class ResourceWatch:
         self._settled_bytes = 0  # the lowest usage since the heap was trimmed; 0 if not measured since
         self._has_few_files_left = False
 
-    def judge_by(self, marks: Marks) -> None:
+    def set_watermarks(self, marks: Marks) -> None:
         """Use other watermarks from the next measurement on."""
         self._marks = marks
 
@@ -143,7 +143,7 @@ class ResourceWatch:
         self._measured(short)
         # The heap still holds the memory of acked messages, which would count as used.
         if Resource.MEMORY in short or self._is_after_burst(used_before_bytes):
-            await asyncio.get_running_loop().run_in_executor(None, give_back_memory)
+            await asyncio.get_running_loop().run_in_executor(None, release_free_memory)
             self._settled_bytes = 0
 
     def _is_after_burst(self, used_before_bytes: int) -> bool:

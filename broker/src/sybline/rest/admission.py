@@ -8,7 +8,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from sybline.api.error_texts import CallError, Word, refuse
+from sybline.api.errors import CallError, Word, call_error
 from sybline.http.server import take_slot
 from sybline.rest.errors import error_response
 
@@ -66,12 +66,12 @@ class RestAdmission:
 
     def _find_obstacle(self, request: Request) -> CallError | None:
         if reason := self._closed_because():
-            return refuse("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
+            return call_error("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
         if reason := self._requests.unavailable_because:
-            return refuse(
+            return call_error(
                 "UNAVAILABLE", "this member is {}", Word(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
             )
         if not take_slot(request):
             text = "this member has reached its limit of REST connections (rest.max_connections)"
-            return refuse("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
+            return call_error("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
         return None

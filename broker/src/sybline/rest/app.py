@@ -15,18 +15,18 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Mount, Route
 
 from sybline import limits
-from sybline.api.error_texts import CallError, refuse
+from sybline.api.errors import CallError, call_error
 from sybline.http.server import has_certificate
 from sybline.rest.admission import RequestsInFlight, RestAdmission
 from sybline.rest.by_path import describe_path_routes, path_routes
 from sybline.rest.calls import (
     SERVICES,
-    Answering,
     ApiMethod,
+    Dispatch,
     HttpCall,
     find_method,
 )
-from sybline.rest.json_messages import read_message, show_message
+from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.openapi import describe_api
 from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
@@ -45,18 +45,18 @@ class RestApi:
 
     def __init__(
         self,
-        answering: Answering,
+        dispatch: Dispatch,
         *,
         origins: Sequence[str],
         needs_certificate: bool = False,
         request_bytes_max: int = limits.MESSAGE_BYTES_MAX,
-        more: Callable[[Answering], Iterable[Route]] = lambda _: (),
+        more: Callable[[Dispatch], Iterable[Route]] = lambda _: (),
         describe_more: Describe = lambda *_: {},
     ) -> None:
         """Build the routes. They respond with 503 until `requests.open()` is called.
 
         Args:
-            answering: Executes an API method.
+            dispatch: Executes an API method.
             origins: The allowed CORS origins; `*` allows any.
             needs_certificate: Require a verified client certificate. gRPC enforces this in the handshake, but the HTTP
                 port cannot, because probes use it too.
@@ -65,11 +65,11 @@ class RestApi:
             describe_more: Returns the OpenAPI paths of those routes.
         """
 
-        async def answer(path: str, context: HttpCall) -> bytes | CallError:
+        async def checked(path: str, context: HttpCall) -> bytes | CallError:
             if needs_certificate and not has_certificate(context.request):
-                return refuse("PERMISSION_DENIED", "a client certificate is required", reason="FORBIDDEN")
+                return call_error("PERMISSION_DENIED", "a client certificate is required", reason="FORBIDDEN")
             context.request_bytes_max = request_bytes_max
-            return await answering(path, context)
+            return await dispatch(path, context)
 
         self.requests = RequestsInFlight()
         self._cors = Middleware(
@@ -80,12 +80,12 @@ class RestApi:
             max_age=_CORS_S,
         )
         self._routes = [
-            *original_routes(answer),
+            *original_routes(checked),
             *build_routes({"/": _INDEX, "/openapi.json": {"GET": Operation(partial(_show, _describe(describe_more)))}}),
             *page_routes(),
-            *_generic(answer),
-            *path_routes(answer, PREFIX),
-            *more(answer),
+            *_generic(checked),
+            *path_routes(checked, PREFIX),
+            *more(checked),
         ]
 
     def mount(self, closed_because: Callable[[], str] = lambda: "") -> list[BaseRoute]:
@@ -116,17 +116,17 @@ def _describe(describe_more: Describe) -> dict[str, Any]:
     return description
 
 
-def _generic(answering: Answering) -> Iterator[Route]:
+def _generic(dispatch: Dispatch) -> Iterator[Route]:
     for service, described in SERVICES.items():
         for name in described.methods_by_name:
-            serve = partial(_serve, answering, find_method(service, name), needs_session=name not in _OPEN)
+            serve = partial(_serve, dispatch, find_method(service, name), needs_session=name not in _OPEN)
             yield from build_routes({f"/{service}/{name}": {"POST": Operation(serve, reads_body=True)}})
 
 
-async def _serve(answering: Answering, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:
+async def _serve(dispatch: Dispatch, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:
     def build(body: bytes) -> bytes:
         return read_message(body, method.request()).SerializeToString()
 
     call = HttpCall(request, build, needs_session=needs_session)
-    shown = show_message(method.answer.FromString(await call.answer(answering, method.path)))
+    shown = message_to_json(method.response.FromString(await call.execute(dispatch, method.path)))
     return JSONResponse({**shown, **({"token": call.sent["syb-token"]} if call.sent else {})})

@@ -14,9 +14,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.rest.calls import Answering, HttpCall, find_method
-from sybline.rest.json_messages import read_message, show_message
-from sybline.rest.openapi import DEFAULT_ANSWER, describe_body, describe_message
+from sybline.rest.calls import Dispatch, HttpCall, find_method
+from sybline.rest.json_messages import message_to_json, read_message
+from sybline.rest.openapi import DEFAULT_RESPONSE, describe_body, describe_message
 from sybline.rest.operations import Operation, build_routes
 
 
@@ -45,19 +45,19 @@ PATH_ROUTES: Final = (
 _PARAMETER: Final = re.compile(r"{(\w+)}")
 
 
-def path_routes(answering: Answering, prefix: str) -> Iterator[Route]:
+def path_routes(dispatch: Dispatch, prefix: str) -> Iterator[Route]:
     """Yield the routes, which will be mounted under `prefix`."""
     paths: dict[str, dict[str, Operation]] = {}
     for each in PATH_ROUTES:
         # Starlette decodes a path before routing it. Names may contain `/` as %2F, so match the raw path.
         raw_path = re.compile(re.escape(prefix) + _PARAMETER.sub(r"(?P<\1>[^/]+)", each.path) + "/?")
         path = each.path if "{username}" in each.path else _PARAMETER.sub(r"{\1:path}", each.path)
-        serve = partial(_serve, answering, each, raw_path)
+        serve = partial(_serve, dispatch, each, raw_path)
         paths.setdefault(path, {})[each.method] = Operation(serve, reads_body=each.method != "GET")
     yield from build_routes(paths)
 
 
-async def _serve(answering: Answering, route: PathRoute, raw_path: re.Pattern[str], request: Request) -> Response:
+async def _serve(dispatch: Dispatch, route: PathRoute, raw_path: re.Pattern[str], request: Request) -> Response:
     found = raw_path.fullmatch(request.scope["raw_path"].decode("latin-1"))
     if found is None:
         raise HTTPException(404)
@@ -68,8 +68,8 @@ async def _serve(answering: Answering, route: PathRoute, raw_path: re.Pattern[st
         return read_message(body, method.request(), fields).SerializeToString()
 
     asked = build(b"") if route.method == "GET" else build
-    answer = await HttpCall(request, asked).answer(answering, method.path)
-    return JSONResponse(show_message(method.answer.FromString(answer)))
+    response = await HttpCall(request, asked).execute(dispatch, method.path)
+    return JSONResponse(message_to_json(method.response.FromString(response)))
 
 
 def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
@@ -78,7 +78,7 @@ def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]
     for each in PATH_ROUTES:
         method = find_method(*each.call.split("."))
         in_path = _PARAMETER.findall(each.path)
-        answer = describe_message(method.answer.DESCRIPTOR, schemas)
+        response = describe_message(method.response.DESCRIPTOR, schemas)
         paths.setdefault(prefix + each.path, {})[each.method.lower()] = {
             "operationId": f"{each.method} {each.path}",
             "tags": ["by path"],
@@ -88,8 +88,8 @@ def describe_path_routes(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]
             ],
             **_describe_body(each, method.request, in_path, schemas),
             "responses": {
-                "200": {"description": "Success", "content": {"application/json": {"schema": answer}}},
-                "default": DEFAULT_ANSWER,
+                "200": {"description": "Success", "content": {"application/json": {"schema": response}}},
+                "default": DEFAULT_RESPONSE,
             },
         }
     return paths

@@ -14,7 +14,7 @@ from starlette.requests import ClientDisconnect, Request
 
 from sybline import limits
 from sybline.api.call import HttpContext
-from sybline.api.error_texts import BYTES_MAX, CallError, refuse
+from sybline.api.errors import BYTES_MAX, CallError, call_error
 from sybline.api.validation import too_large
 from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
@@ -53,18 +53,18 @@ class ApiMethod(NamedTuple):
 
     path: str
     request: type[Message]
-    answer: type[Any]
+    response: type[Any]
 
 
 def find_method(service: str, name: str) -> ApiMethod:
     """Return a method of one of the SERVICES."""
     described = SERVICES[service].methods_by_name[name]
-    request, answer = GetMessageClass(described.input_type), GetMessageClass(described.output_type)
-    return ApiMethod(f"/{SERVICES[service].full_name}/{name}", request, answer)
+    request, response = GetMessageClass(described.input_type), GetMessageClass(described.output_type)
+    return ApiMethod(f"/{SERVICES[service].full_name}/{name}", request, response)
 
 
-class Answering(Protocol):
-    """Executes an API method. `ApiServer.answer` implements it."""
+class Dispatch(Protocol):
+    """Executes an API method. `ApiServer.dispatch` implements it."""
 
     async def __call__(self, path: str, context: Any) -> bytes | CallError: ...
 
@@ -91,38 +91,38 @@ class HttpCall(HttpContext):
         self._done: list[Callable[[Any], None]] = []
         self._was_read = asyncio.Event()
 
-    async def answer(self, answering: Answering, path: str) -> bytes:
+    async def execute(self, dispatch: Dispatch, path: str) -> bytes:
         """Execute the method and return its encoded response.
 
         Raises:
             CallError: The call failed.
         """
         try:
-            answer = await (self._fetch(answering) if path == _FETCH else answering(path, self))
+            response = await (self._fetch(dispatch) if path == _FETCH else dispatch(path, self))
         finally:
             for done in self._done:
                 done(self)
-        if isinstance(answer, CallError):
-            raise answer
-        return answer
+        if isinstance(response, CallError):
+            raise response
+        return response
 
-    async def _fetch(self, answering: Answering) -> bytes | CallError:
+    async def _fetch(self, dispatch: Dispatch) -> bytes | CallError:
         """Execute a fetch, and cancel it if the client disconnects (L-2). Other calls always run to completion."""
         try:
             async with asyncio.timeout(None) as scope:
                 watching = asyncio.create_task(self._cancel_on_disconnect(scope))
                 try:
-                    answer = await answering(_FETCH, self)
+                    response = await dispatch(_FETCH, self)
                 finally:
                     watching.cancel()
         except TimeoutError:
-            answer = _disconnected()
+            response = _disconnected()
         # The client may have just disconnected. Nothing is awaited between this check and writing the response.
         if self.on_undelivered and await self.request.is_disconnected():
             for requeue in self.on_undelivered:
                 requeue()
             return _disconnected()
-        return answer
+        return response
 
     async def _cancel_on_disconnect(self, scope: asyncio.Timeout) -> None:
         await self._was_read.wait()  # The body arrives through the same `receive`.
@@ -160,7 +160,7 @@ class HttpCall(HttpContext):
 
 def _disconnected() -> CallError:
     """Return the error for a disconnected client. It appears only in the metrics."""
-    return refuse("CANCELLED", "the caller closed the connection", reason="CANCELLED")
+    return call_error("CANCELLED", "the caller closed the connection", reason="CANCELLED")
 
 
 def _check_media_type(media_type: str, body: bytes) -> None:
@@ -168,7 +168,7 @@ def _check_media_type(media_type: str, body: bytes) -> None:
     kind = media_type.partition(";")[0].strip().lower()
     may_be_json = not kind or kind.endswith("json") or body.lstrip(_BEFORE_JSON)[:1] in (b"", b"{")
     if not may_be_json:
-        raise refuse("INVALID_ARGUMENT", "the body must be JSON, not {}", kind, reason=_NOT_JSON, field="request")
+        raise call_error("INVALID_ARGUMENT", "the body must be JSON, not {}", kind, reason=_NOT_JSON, field="request")
 
 
 async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BYTES_MAX) -> bytes:
@@ -192,7 +192,7 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
     return b"".join(chunks)
 
 
-async def call_method(answering: Answering, request: Request, method: str, asked: Any) -> Any:
+async def call_method(dispatch: Dispatch, request: Request, method: str, asked: Any) -> Any:
     """Call a method, named `Service.Method`, with the credentials of a request.
 
     Raises:
@@ -200,7 +200,7 @@ async def call_method(answering: Answering, request: Request, method: str, asked
     """
     found = find_method(*method.split("."))
     call = HttpCall(request, asked.SerializeToString())
-    return found.answer.FromString(await call.answer(answering, found.path))
+    return found.response.FromString(await call.execute(dispatch, found.path))
 
 
 def status_of(error: CallError) -> int:
@@ -212,4 +212,4 @@ def status_of(error: CallError) -> int:
 
 def missing(name: str) -> CallError:
     """Return the error for a missing parameter."""
-    return refuse("INVALID_ARGUMENT", f"{name} parameter is required", reason="INVALID_ARGUMENT", field=name)
+    return call_error("INVALID_ARGUMENT", f"{name} parameter is required", reason="INVALID_ARGUMENT", field=name)

@@ -5,7 +5,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.api.password_callers import WRONG_PASSWORD
 from sybline.rest.authorization import AuthorizationError, challenge
 from sybline.rest.calls import status_of

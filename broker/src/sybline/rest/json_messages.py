@@ -16,7 +16,7 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from sybline.api.error_texts import CallError, Word, escape
+from sybline.api.errors import CallError, Word, escape
 from sybline.api.validation import invalid
 from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
@@ -78,7 +78,7 @@ def read_message(body: bytes, message: M, in_path: Mapping[str, str] = MappingPr
     return ParseDict(add_path_fields(_check_message(message.DESCRIPTOR, given, ""), in_path), message)
 
 
-def show_message(message: Message) -> dict[str, Any]:
+def message_to_json(message: Message) -> dict[str, Any]:
     """Convert a response to JSON. Fields with default values are included, so that readers can discover them."""
     shown: dict[str, Any] = MessageToDict(
         message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True

@@ -97,7 +97,7 @@ _ERROR: Final = {
 }
 
 
-DEFAULT_ANSWER: Final = {
+DEFAULT_RESPONSE: Final = {
     "description": "Error",
     "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
 }
@@ -125,7 +125,7 @@ def describe_api(
                         "description": "Success",
                         "content": {"application/json": {"schema": _describe_response(method, schemas)}},
                     },
-                    "default": DEFAULT_ANSWER,
+                    "default": DEFAULT_RESPONSE,
                 },
             }
         }

@@ -18,7 +18,7 @@ from starlette.routing import Route
 
 from sybline import limits
 from sybline.api.call import IDEMPOTENCY_KEY, IN_LOG_KEY, REPEATED_KEY, WAIT_KEY
-from sybline.api.error_texts import CallError, Word
+from sybline.api.errors import CallError, Word
 from sybline.api.validation import invalid
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]

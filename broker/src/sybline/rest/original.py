@@ -14,13 +14,13 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
-from sybline.api.error_texts import CallError, Word
+from sybline.api.errors import CallError, Word
 from sybline.api.validation import invalid
 from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
 from sybline.rest.authorization import AuthorizationError
 from sybline.rest.calls import (
-    Answering,
+    Dispatch,
     HttpCall,
     call_method,
     missing,
@@ -52,12 +52,12 @@ class OriginalChange:
     takes: Fields | None = None  # The schema of the body. With None, it is that of `message`.
 
 
-def original_routes(answering: Answering) -> Iterator[Route]:
+def original_routes(dispatch: Dispatch) -> Iterator[Route]:
     """Yield the routes."""
     paths: dict[str, dict[str, Operation]] = {}
     for change in CHANGES:
         paths.setdefault(change.path, {})[change.method] = Operation(
-            partial(_serve_change, answering, change), reads_body=True
+            partial(_serve_change, dispatch, change), reads_body=True
         )
     reads: tuple[tuple[str, str, Any], ...] = (
         ("POST", "/login", _log_in),
@@ -72,14 +72,14 @@ def original_routes(answering: Answering) -> Iterator[Route]:
         ("GET", "/info/accounts/roles/{username}", _roles_of),
     )
     for method, path, endpoint in reads:
-        paths.setdefault(path, {})[method] = Operation(partial(endpoint, answering), reads_body=method == "POST")
-    fetch = Operation(partial(_fetch, answering), query=("queue", "amount"), allows_head=False)
+        paths.setdefault(path, {})[method] = Operation(partial(endpoint, dispatch), reads_body=method == "POST")
+    fetch = Operation(partial(_fetch, dispatch), query=("queue", "amount"), allows_head=False)
     paths["/queue/fetch"] = {"GET": fetch}
     yield from build_routes(paths)
 
 
 # --- changes ---
-async def _serve_change(answering: Answering, change: OriginalChange, request: Request) -> Response:
+async def _serve_change(dispatch: Dispatch, change: OriginalChange, request: Request) -> Response:
     names = tuple(change.takes["properties"] if change.takes else change.message.DESCRIPTOR.fields_by_name)
 
     def build(body: bytes) -> bytes:
@@ -87,7 +87,7 @@ async def _serve_change(answering: Answering, change: OriginalChange, request: R
         given = add_path_fields(given, request.path_params)
         return _encode(change.message, given if change.fields is None else change.fields(given))
 
-    await HttpCall(request, build).answer(answering, _BROKER + change.call)
+    await HttpCall(request, build).execute(dispatch, _BROKER + change.call)
     return PlainTextResponse(change.text, status_code=change.status)
 
 
@@ -192,13 +192,13 @@ CHANGES: Final = (
 
 
 # --- sessions ---
-async def _log_in(answering: Answering, request: Request) -> Response:
+async def _log_in(dispatch: Dispatch, request: Request) -> Response:
     def build(body: bytes) -> bytes:
         return _encode(mq_pb2.Credentials, name_fields(read_object(body), ("username", "password")))
 
     call = HttpCall(request, build, needs_session=False)
     try:
-        await call.answer(answering, _BROKER + "Login")
+        await call.execute(dispatch, _BROKER + "Login")
     except CallError as error:
         if error.reason == "INVALID_LOGIN":
             raise AuthorizationError("invalid credentials provided") from error
@@ -206,19 +206,19 @@ async def _log_in(answering: Answering, request: Request) -> Response:
     return JSONResponse({"token": call.sent["syb-token"]})
 
 
-async def _check_token(answering: Answering, request: Request) -> Response:
+async def _check_token(dispatch: Dispatch, request: Request) -> Response:
     """The original's web console calls this before each page, and shows its login form if it fails."""
-    await call_method(answering, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+    await call_method(dispatch, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     return PlainTextResponse("OK")
 
 
-async def _is_leader(answering: Answering, request: Request) -> Response:
-    answer = await HttpCall(request, b"", needs_session=False).answer(answering, _BROKER + "IsLeaderNode")
-    return JSONResponse({"isLeader": mq_pb2.Status.FromString(answer).status})
+async def _is_leader(dispatch: Dispatch, request: Request) -> Response:
+    response = await HttpCall(request, b"", needs_session=False).execute(dispatch, _BROKER + "IsLeaderNode")
+    return JSONResponse({"isLeader": mq_pb2.Status.FromString(response).status})
 
 
 # --- messages ---
-async def _fetch(answering: Answering, request: Request) -> Response:
+async def _fetch(dispatch: Dispatch, request: Request) -> Response:
     queue, amount = request.query_params.get("queue"), request.query_params.get("amount", "1")
     if not queue:
         raise missing("queue")
@@ -226,7 +226,7 @@ async def _fetch(answering: Answering, request: Request) -> Response:
         raise invalid("amount", "Error parsing amount parameter")
     wanted = mq_pb2.RequestMessageData(queueName=queue, amount=int(amount)).SerializeToString()
     call = HttpCall(request, wanted)
-    fetched = mq_pb2.MessageCollection.FromString(await call.answer(answering, _BROKER + "GetMessages"))
+    fetched = mq_pb2.MessageCollection.FromString(await call.execute(dispatch, _BROKER + "GetMessages"))
     return JSONResponse(
         [
             {"id": str(uuid.UUID(bytes=message.id)), "data": base64.b64encode(message.data).decode()}
@@ -236,8 +236,8 @@ async def _fetch(answering: Answering, request: Request) -> Response:
 
 
 # --- listings ---
-async def _list_queues(answering: Answering, request: Request) -> Sequence[queues_pb2.Queue]:
-    call = partial(call_method, answering, request)
+async def _list_queues(dispatch: Dispatch, request: Request) -> Sequence[queues_pb2.Queue]:
+    call = partial(call_method, dispatch, request)
     found = await list_all(call, "Queues.ListQueues", queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse())
     return found.queues
 
@@ -250,58 +250,58 @@ def _by_key(queues: Iterable[queues_pb2.Queue]) -> dict[str, list[str]]:
     return dict(sorted(keys.items()))
 
 
-async def _queues(answering: Answering, request: Request) -> Response:
-    return JSONResponse([{"name": queue.name} for queue in await _list_queues(answering, request)])
+async def _queues(dispatch: Dispatch, request: Request) -> Response:
+    return JSONResponse([{"name": queue.name} for queue in await _list_queues(dispatch, request)])
 
 
-async def _keys(answering: Answering, request: Request) -> Response:
-    return JSONResponse({"keys": list(_by_key(await _list_queues(answering, request)))})
+async def _keys(dispatch: Dispatch, request: Request) -> Response:
+    return JSONResponse({"keys": list(_by_key(await _list_queues(dispatch, request)))})
 
 
-async def _queues_of_key(answering: Answering, request: Request) -> Response:
-    queues = _by_key(await _list_queues(answering, request)).get(request.path_params["key"])
+async def _queues_of_key(dispatch: Dispatch, request: Request) -> Response:
+    queues = _by_key(await _list_queues(dispatch, request)).get(request.path_params["key"])
     if queues is None:
         return JSONResponse({"message": "invalid routing key name, does not exist"}, status_code=404)
     return JSONResponse({"queues": queues})
 
 
-async def _bindings(answering: Answering, request: Request) -> Response:
-    keys = _by_key(await _list_queues(answering, request))
+async def _bindings(dispatch: Dispatch, request: Request) -> Response:
+    keys = _by_key(await _list_queues(dispatch, request))
     return JSONResponse([{"key": key, "queues": queues} for key, queues in keys.items()])
 
 
-async def _list_users(answering: Answering, request: Request, prefix: str = "") -> Sequence[accounts_pb2.User]:
-    call, asked = partial(call_method, answering, request), accounts_pb2.ListUsersRequest(prefix=prefix)
+async def _list_users(dispatch: Dispatch, request: Request, prefix: str = "") -> Sequence[accounts_pb2.User]:
+    call, asked = partial(call_method, dispatch, request), accounts_pb2.ListUsersRequest(prefix=prefix)
     found = await list_all(call, "Accounts.ListUsers", asked, accounts_pb2.ListUsersResponse())
     return found.users
 
 
-async def _accounts(answering: Answering, request: Request) -> Response:
-    return JSONResponse({"accounts": [user.name for user in await _list_users(answering, request)]})
+async def _accounts(dispatch: Dispatch, request: Request) -> Response:
+    return JSONResponse({"accounts": [user.name for user in await _list_users(dispatch, request)]})
 
 
-async def _list_roles(answering: Answering, request: Request) -> list[Fields]:
-    call = partial(call_method, answering, request)
-    asked, answer = accounts_pb2.ListRolesRequest(), accounts_pb2.ListRolesResponse()
-    found = await list_all(call, "Accounts.ListRoles", asked, answer)
+async def _list_roles(dispatch: Dispatch, request: Request) -> list[Fields]:
+    call = partial(call_method, dispatch, request)
+    asked, response = accounts_pb2.ListRolesRequest(), accounts_pb2.ListRolesResponse()
+    found = await list_all(call, "Accounts.ListRoles", asked, response)
     return [{"name": role.name, "raw": _document(role.name, role.rights)} for role in found.roles]
 
 
-async def _roles(answering: Answering, request: Request) -> Response:
-    return JSONResponse({"Roles": await _list_roles(answering, request)})
+async def _roles(dispatch: Dispatch, request: Request) -> Response:
+    return JSONResponse({"Roles": await _list_roles(dispatch, request)})
 
 
-async def _roles_of(answering: Answering, request: Request) -> Response:
+async def _roles_of(dispatch: Dispatch, request: Request) -> Response:
     name = request.path_params["username"]
-    me = await call_method(answering, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+    me = await call_method(dispatch, request, "Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     # Callers may see their own roles without ListAccounts, so each role shows the combined permissions.
     if name == me.username:
         return JSONResponse({"Roles": [{"name": role, "raw": _document(role, me.rights)} for role in me.roles]})
-    users = await _list_users(answering, request, prefix=name)
+    users = await _list_users(dispatch, request, prefix=name)
     names = next((set(user.roles) for user in users if user.name == name), set())
     if not names:
         return JSONResponse({"message": "invalid username, may have no roles assigned"}, status_code=404)
-    return JSONResponse({"Roles": [role for role in await _list_roles(answering, request) if role["name"] in names]})
+    return JSONResponse({"Roles": [role for role in await _list_roles(dispatch, request) if role["name"] in names]})
 
 
 def _document(name: str, rights: Iterable[accounts_pb2.Right]) -> str:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from sybline.rest.openapi import DEFAULT_ANSWER, describe_body, describe_message
+from sybline.rest.openapi import DEFAULT_RESPONSE, describe_body, describe_message
 from sybline.rest.original import CHANGES
 from sybline.v1 import mq_pb2
 
@@ -49,12 +49,12 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
         paths.setdefault(prefix + change.path, {})[change.method.lower()] = {
             **_describe(change.method, change.path),
             **({} if in_path else describe_body(body, is_required=change.call != "LogOut")),
-            "responses": {str(change.status): _content(change.text, "text/plain", _TEXT), "default": DEFAULT_ANSWER},
+            "responses": {str(change.status): _content(change.text, "text/plain", _TEXT), "default": DEFAULT_RESPONSE},
         }
-    for path, answer in _READS.items():
+    for path, response in _READS.items():
         paths.setdefault(prefix + path, {})["get"] = {
             **_describe("GET", path),
-            "responses": {"200": _content("Success", "application/json", answer), "default": DEFAULT_ANSWER},
+            "responses": {"200": _content("Success", "application/json", response), "default": DEFAULT_RESPONSE},
         }
     paths[f"{prefix}/info/isLeader"]["get"]["security"] = []
     paths[f"{prefix}/login"] = {
@@ -64,12 +64,12 @@ def describe_original(prefix: str, schemas: dict[str, Any]) -> dict[str, Any]:
             "security": [],
             "responses": {
                 "200": _content("Success", "application/json", _object(token=_TEXT)),
-                "default": DEFAULT_ANSWER,
+                "default": DEFAULT_RESPONSE,
             },
         },
         "get": {
             **_describe("GET", "/login"),
-            "responses": {"200": _content("The token is valid", "text/plain", _TEXT), "default": DEFAULT_ANSWER},
+            "responses": {"200": _content("The token is valid", "text/plain", _TEXT), "default": DEFAULT_RESPONSE},
         },
     }
     return paths

@@ -6,7 +6,7 @@ everything. JSON can distinguish them, and `"ids": []` is what a script sends wh
 
 from typing import Any, Final
 
-from sybline.api.error_texts import Word
+from sybline.api.errors import Word
 from sybline.api.validation import invalid
 
 _REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"

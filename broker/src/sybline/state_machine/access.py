@@ -7,29 +7,29 @@ that an administrator emptied restricts nobody, but a list whose last user or ro
 from collections.abc import Sequence
 from typing import Final
 
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.replies import Reason, Refused
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 
 ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 # Represents an empty list wherever empty would mean "no restriction". Members of every version understand it: it admits
 # only disabled users, and the role cannot be deleted.
 NOBODY: Final = ROLE_PREFIX + DENY
-_UNAUTHENTICATED: Final = Refused(Reason.UNAUTHENTICATED)
+_UNAUTHENTICATED: Final = Rejected(Reason.UNAUTHENTICATED)
 
 
-def authenticate(state: State, caller: Caller) -> Refused | None:
+def authenticate(state: State, caller: Caller) -> Rejected | None:
     """Return a rejection unless the caller's session has a valid token.
 
     For an external session, the member checked the token before proposing, so only a revocation since then matters. A
     valid token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message without
     a holder (N-7).
     """
-    if state.version >= 2 and is_outside(caller.consumer):
+    if state.version >= 2 and is_external(caller.consumer):
         is_known = state.accounts.user(caller.user) is not None
         return None if is_known and not state.outside.has_ended(caller) else _UNAUTHENTICATED
     session = state.sessions.get(caller.consumer)
@@ -38,7 +38,7 @@ def authenticate(state: State, caller: Caller) -> Refused | None:
     return None
 
 
-def authorise(state: State, caller: Caller, action: Action, entities: Sequence[str]) -> Refused | None:
+def authorise(state: State, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:
     """Return a rejection unless the caller may perform the action on all the entities.
 
     Administrative actions have no entity. The rejection names the first entity that is denied.
@@ -64,9 +64,9 @@ def permits(state: State, user: str, action: Action, entity: str) -> bool:
     return grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE)
 
 
-def forbidden(action: Action, subject: str) -> Refused:
+def forbidden(action: Action, subject: str) -> Rejected:
     """Return the permission-denied reply for an action."""
-    return Refused(Reason.FORBIDDEN, subject, (action.value,))
+    return Rejected(Reason.FORBIDDEN, subject, (action.value,))
 
 
 # --- access lists of queues ---

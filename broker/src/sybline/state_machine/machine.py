@@ -8,15 +8,15 @@ from collections.abc import Callable
 from typing import Any
 
 from sybline.state_machine import checkpoint, cluster, commands, expiry
-from sybline.state_machine.accounts import administering as accounts
+from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import login
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues import acks, dead_letters, publishing
-from sybline.state_machine.queues import administering as queues
+from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.read import StateReads
-from sybline.state_machine.replies import AnyReply, Reason, Refused, Reply
+from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.state import Loss, State
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
@@ -26,8 +26,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
     commands.Checkout: login.decide_checkout,
     commands.Renew: login.decide_renew,
-    commands.Settle: acks.decide_ack,
-    commands.Return: acks.decide_nack,
+    commands.Ack: acks.decide_ack,
+    commands.Nack: acks.decide_nack,
     commands.Discard: acks.decide_discard,
     commands.Tick: expiry.decide_tick,
     commands.DeclareQueue: queues.decide_declare_queue,
@@ -95,10 +95,10 @@ class StateMachine(StateReads):
         except (MemoryError, RecursionError):
             raise  # This error is local to the member, so it must not become a replicated reply.
         except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
-            refused = Refused(Reason.INTERNAL, type(error).__name__)
+            refused = Rejected(Reason.INTERNAL, type(error).__name__)
             return lambda: self._count_internal(refused)
 
-    def _count_internal(self, refused: Refused) -> AnyReply:
+    def _count_internal(self, refused: Rejected) -> AnyReply:
         self._state.internal_errors += 1
         return refused
 

@@ -17,10 +17,10 @@ from sybline.state_machine.commands import Caller, Enqueue, PasswordHash, Permis
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.queues import dead_letters, live_bodies, peeking, publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.state_machine.queues.moves import Facts
+from sybline.state_machine.queues.moves import DeadLetterInfo
 from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.queues.queue import Queue, QueueConfig, QueueCounters
-from sybline.state_machine.replies import AnyReply, Delivery, Moved, Refused
+from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
 from sybline.state_machine.state import State
 
 
@@ -137,7 +137,7 @@ class StateReads:
 
     def dead_letters(
         self, queue: str, deliveries: Sequence[Delivery]
-    ) -> tuple[Sequence[Delivery], Mapping[int, Facts]]:
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
         """Return the deliveries, and the dead-letter metadata by delivery position.
 
         Deliveries are split so that all messages of one have the same metadata.
@@ -146,7 +146,7 @@ class StateReads:
         if found is None or not found.dead_letter_of or not len(found.moves):
             return deliveries, {}
         cut: list[Delivery] = []
-        reasons: dict[int, Facts] = {}
+        reasons: dict[int, DeadLetterInfo] = {}
         for delivery in deliveries:
             positions = range(delivery.position, delivery.position + delivery.count)
             for facts, group in groupby(positions, found.moves.facts_of):
@@ -156,11 +156,11 @@ class StateReads:
                     reasons[first] = facts
         return cut, reasons
 
-    def reply_to_repeat(self, command: Enqueue) -> AnyReply | None:
+    def reply_to_duplicate(self, command: Enqueue) -> AnyReply | None:
         """Return the reply to a publish whose idempotency key was used before (P-8), or None if the key is new."""
-        return publishing.reply_to_repeat(self._state, command)
+        return publishing.reply_to_duplicate(self._state, command)
 
-    def moved_before(self, command: Redrive) -> Moved | Refused:
+    def moved_before(self, command: Redrive) -> Moved | Rejected:
         """Return what earlier commands with the idempotency key of this one have moved (D-7)."""
         return dead_letters.moved_before(self._state, command)
 
@@ -275,7 +275,7 @@ class StateReads:
         """Return whether the caller's session has not ended, as far as the log knows."""
         return access.authenticate(self._state, caller) is None
 
-    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Refused | None:
+    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:
         """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
         return access.authorise(self._state, caller, action, entities)
 

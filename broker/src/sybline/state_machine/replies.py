@@ -13,7 +13,7 @@ from sybline.state_machine.versions import Stored
 class Reason(StrEnum):
     """Why a command was rejected. The values are stored in checkpoints and never change meaning.
 
-    The comments in parentheses say what `Refused.subject` and `Refused.values` hold.
+    The comments in parentheses say what `Rejected.subject` and `Rejected.values` hold.
     """
 
     # caller
@@ -38,8 +38,8 @@ class Reason(StrEnum):
     IDEMPOTENCY_CONFLICT = "idempotency_conflict"  # (key)
     FRAME_MISSING = "frame_missing"  # (values: newest sequence of the producer, the one that must come first)
     # messages
-    MESSAGE_NOT_FOUND = "message_not_found"  # in SettleFailure
-    LEASE_LOST = "lease_lost"  # in SettleFailure
+    MESSAGE_NOT_FOUND = "message_not_found"  # in AckFailure
+    LEASE_LOST = "lease_lost"  # in AckFailure
     # accounts
     USER_EXISTS = "user_exists"  # (user)
     USER_NOT_FOUND = "user_not_found"  # (user)
@@ -62,7 +62,7 @@ class Reply(Stored, frozen=True):
     """Base of all replies."""
 
 
-class Refused(Reply, frozen=True, tag=0):
+class Rejected(Reply, frozen=True, tag=0):
     """The command was rejected, and nothing has changed (G-5)."""
 
     reason: Reason
@@ -83,11 +83,11 @@ class Enqueued(Reply, frozen=True, tag=2):
     duplicate: bool = False
 
 
-class KeyRefused(Stored, frozen=True):
+class KeyRejected(Stored, frozen=True):
     """Why messages of one routing key of a frame were not stored."""
 
     key_number: int  # index into `Enqueue.routing_keys`
-    refused: Refused
+    refused: Rejected
     stored: int = 0  # The number of leading messages that did fit.
 
 
@@ -95,7 +95,7 @@ class PartlyEnqueued(Reply, frozen=True, tag=7):
     """The frame is stored, except for messages of some routing keys."""
 
     index: int
-    keys: tuple[KeyRefused, ...]
+    keys: tuple[KeyRejected, ...]
 
 
 class Delivery(Stored, frozen=True):
@@ -112,17 +112,17 @@ class CheckedOut(Reply, frozen=True, tag=3):
     deliveries: tuple[Delivery, ...]  # in delivery order
 
 
-class SettleFailure(Stored, frozen=True):
+class AckFailure(Stored, frozen=True):
     position: int
     count: int
     reason: Reason  # MESSAGE_NOT_FOUND or LEASE_LOST
 
 
-class Settled(Reply, frozen=True, tag=4):
+class AckResult(Reply, frozen=True, tag=4):
     """The reply to an ack, nack or reject: how many messages succeeded, with duplicates, and which failed (B-4)."""
 
     settled: int
-    failed: tuple[SettleFailure, ...] = ()
+    failed: tuple[AckFailure, ...] = ()
 
 
 class Moved(Reply, frozen=True, tag=5):
@@ -137,4 +137,4 @@ class SessionOpened(Reply, frozen=True, tag=6):
     resumed: bool
 
 
-AnyReply: TypeAlias = Refused | Done | Enqueued | PartlyEnqueued | CheckedOut | Settled | Moved | SessionOpened
+AnyReply: TypeAlias = Rejected | Done | Enqueued | PartlyEnqueued | CheckedOut | AckResult | Moved | SessionOpened

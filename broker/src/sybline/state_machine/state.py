@@ -12,13 +12,13 @@ from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
 from sybline.state_machine.common_settings import CommonSettings
+from sybline.state_machine.dedup.idempotency import IdempotencyKeys
+from sybline.state_machine.dedup.producers import Producers
+from sybline.state_machine.dedup.requests import ReplyCache
+from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.queues.delays import Delays
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
-from sybline.state_machine.repeats.idempotency import IdempotencyKeys
-from sybline.state_machine.repeats.producers import Producers
-from sybline.state_machine.repeats.requests import ReplyCache
-from sybline.state_machine.repeats.retries import RecentOutcomes
 
 _STALE_DUES: Final = 1024
 _LOSSES_MAX: Final = 1_000  # The most distinct losses between two log lines.

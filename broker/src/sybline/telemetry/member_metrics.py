@@ -5,7 +5,7 @@ from typing import Final, Protocol
 
 from sybline.replication.counters import Counters, StorageUse
 from sybline.replication.interface import Membership, PeerStatus, ReplicationStatus
-from sybline.replication.pressure import Resource, Shortage
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
@@ -61,7 +61,7 @@ class MetricsSource(Protocol):
     def membership(self) -> Membership:
         """The member's own view of the cluster's members."""
 
-    def shortage(self) -> Shortage | None:
+    def shortage(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None."""
 
 
@@ -113,11 +113,11 @@ _OF_COUNTERS: Final[tuple[tuple[Family, Callable[[Counters], int]], ...]] = (
             "counter",
             "Proposals rejected before they were appended to the log.",
         ),
-        lambda c: c.proposals_refused,
+        lambda c: c.proposals_rejected,
     ),
     (
         Family("sybline_raft_checkpoints_installed_total", "counter", "Snapshots installed from a leader."),
-        lambda c: c.images_installed,
+        lambda c: c.snapshots_installed,
     ),
     (
         Family("sybline_apply_errors_total", "counter", "Commands that hit a bug in the state machine."),
@@ -138,11 +138,11 @@ _OF_COUNTERS: Final[tuple[tuple[Family, Callable[[Counters], int]], ...]] = (
             "counter",
             "Peer connections that failed authentication, inbound or outbound.",
         ),
-        lambda c: c.handshakes_refused,
+        lambda c: c.handshakes_rejected,
     ),
     (
         Family("sybline_peer_frames_refused_total", "counter", "Peer connections closed because of a malformed frame."),
-        lambda c: c.peer_frames_refused,
+        lambda c: c.peer_frames_rejected,
     ),
     (
         Family("sybline_peer_stalled_total", "counter", "Peer connections closed because the peer stopped reading."),
@@ -188,11 +188,11 @@ _OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
     (Family("sybline_checkpoint_bytes", "gauge", "Size of the newest checkpoint."), lambda use: use.checkpoint_bytes),
     (
         Family("sybline_install_received_bytes", "gauge", "Bytes received of the incoming snapshot."),
-        lambda use: use.image_received_bytes,
+        lambda use: use.snapshot_received_bytes,
     ),
     (
         Family("sybline_install_bytes", "gauge", "Size of the incoming snapshot, or 0 without one."),
-        lambda use: use.image_bytes,
+        lambda use: use.snapshot_bytes,
     ),
 )
 _OF_PEERS: Final[tuple[tuple[Family, Callable[[PeerStatus], int]], ...]] = (
@@ -206,13 +206,13 @@ _OF_PEERS: Final[tuple[tuple[Family, Callable[[PeerStatus], int]], ...]] = (
         Family(
             "sybline_raft_peer_install_sent_bytes", "gauge", "Bytes of a snapshot sent to a peer. Only on the leader."
         ),
-        lambda peer: peer.image_sent_bytes,
+        lambda peer: peer.snapshot_sent_bytes,
     ),
     (
         Family(
             "sybline_raft_peer_install_bytes", "gauge", "Size of the snapshot being sent to a peer, or 0 without one."
         ),
-        lambda peer: peer.image_bytes,
+        lambda peer: peer.snapshot_bytes,
     ),
 )
 _OF_RESOURCES: Final[tuple[tuple[Family, Callable[[ResourceUse], int]], ...]] = (

@@ -9,11 +9,11 @@ import grpc
 from sybline import limits
 from sybline.api.admin.service import build_admin_services
 from sybline.api.bodies import BodyReader
-from sybline.api.context import WrongSetting
+from sybline.api.context import InvalidSetting
 from sybline.api.convert import MessageIds
-from sybline.api.dispatch import Edge
+from sybline.api.dispatch import Dispatcher
 from sybline.api.gate import Gate
-from sybline.api.in_memory import FOREVER_MS, FixedSettings, build_lone_parts
+from sybline.api.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
 from sybline.api.legacy.service import build_mq_service
 from sybline.api.streams.service import StreamsService
 from sybline.api.waiters import LongCalls
@@ -36,15 +36,15 @@ class MemoryMember(Channel):
         clock = SystemClock()
         self._log = log = LoneLog(clock)
         self._hasher = PasswordHasher(cost_n=2)
-        parts = build_lone_parts(log, clock, self._hasher, _NoSettings())
+        parts = build_in_memory_context(log, clock, self._hasher, _NoSettings())
         gate = Gate(parts)
-        edge = Edge(parts, gate)
+        dispatcher = Dispatcher(parts, gate)
         bodies = BodyReader(log.payload, log.read_ahead, MessageIds(parts.cluster_id))
         long_calls = LongCalls(parts)
         self._services = (
-            build_mq_service(parts, gate, edge, bodies, long_calls),
-            *build_admin_services(parts, gate, edge, bodies),
-            StreamsService(parts, gate, edge, bodies, long_calls, age_s=limits.STREAM_AGE_S_MAX),
+            build_mq_service(parts, gate, dispatcher, bodies, long_calls),
+            *build_admin_services(parts, gate, dispatcher, bodies),
+            StreamsService(parts, gate, dispatcher, bodies, long_calls, age_s=limits.STREAM_AGE_S_MAX),
         )
         self._calls: set[asyncio.Task[None]] = set()
         self._applied = asyncio.Event()
@@ -192,4 +192,4 @@ class _NoSettings(FixedSettings):
     """The settings of a test: no call changes them."""
 
     def checked(self, name: str, text: str) -> str:
-        raise WrongSetting(f"{name}: a broker of a test has no settings")
+        raise InvalidSetting(f"{name}: a broker of a test has no settings")

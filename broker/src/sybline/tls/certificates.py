@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
@@ -34,7 +34,7 @@ _PARSE_ERRORS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class CertificateFacts:
+class CertificateInfo:
     """The certificate fields that logs, metrics and checks use."""
 
     serial: str  # hexadecimal, as `openssl x509 -serial` shows it
@@ -48,14 +48,14 @@ def parse_certificates(pem: bytes, path: Path) -> tuple[x509.Certificate, ...]:
     """Return the certificates of a file, at least one.
 
     Raises:
-        BadMaterial: the file holds none, or one of them is damaged or cut off.
+        TlsFileError: the file holds none, or one of them is damaged or cut off.
     """
     try:
         found = tuple(x509.load_pem_x509_certificates(pem))
     except _PARSE_ERRORS as error:
-        raise BadMaterial(f"{path}: does not hold PEM certificates") from error
+        raise TlsFileError(f"{path}: does not hold PEM certificates") from error
     if pem.count(_BEGIN) != pem.count(_END):  # the parser skips a block without an end
-        raise BadMaterial(f"{path}: is cut off: a PEM block in it has no end")
+        raise TlsFileError(f"{path}: is cut off: a PEM block in it has no end")
     return found
 
 
@@ -64,14 +64,14 @@ def encode_certificates(certificates: Iterable[x509.Certificate]) -> bytes:
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
 
-def describe(certificate: x509.Certificate, path: Path) -> CertificateFacts:
+def describe(certificate: x509.Certificate, path: Path) -> CertificateInfo:
     """Return the fields of a certificate.
 
     Raises:
-        BadMaterial: one of them is damaged.
+        TlsFileError: one of them is damaged.
     """
     try:
-        return CertificateFacts(
+        return CertificateInfo(
             serial=_show_serial(certificate.serial_number),
             subject=certificate.subject.rfc4514_string(),
             not_before_s=certificate.not_valid_before_utc.timestamp(),
@@ -79,47 +79,47 @@ def describe(certificate: x509.Certificate, path: Path) -> CertificateFacts:
             uris=_read_uris(certificate),
         )
     except _PARSE_ERRORS as error:
-        raise BadMaterial(f"{path}: a certificate in it is damaged") from error
+        raise TlsFileError(f"{path}: a certificate in it is damaged") from error
 
 
-def check_validity(facts: CertificateFacts, now_s: float, path: Path) -> None:
+def check_validity(facts: CertificateInfo, now_s: float, path: Path) -> None:
     """Check that a certificate is already valid and has not expired.
 
     Raises:
-        BadMaterial: the certificate is not valid at `now_s`.
+        TlsFileError: the certificate is not valid at `now_s`.
     """
     if now_s < facts.not_before_s:
-        raise BadMaterial(f"{path}: the certificate is valid from {_show(facts.not_before_s)} on")
+        raise TlsFileError(f"{path}: the certificate is valid from {_show(facts.not_before_s)} on")
     if now_s > facts.not_after_s:
-        raise BadMaterial(f"{path}: the certificate expired on {_show(facts.not_after_s)}")
+        raise TlsFileError(f"{path}: the certificate expired on {_show(facts.not_after_s)}")
 
 
 def check_signs(certificate: x509.Certificate, path: Path) -> None:
     """Check that gRPC can sign with a certificate's key. OpenSSL accepts more, and a CA may have such a key.
 
     Raises:
-        BadMaterial: gRPC cannot use the key.
+        TlsFileError: gRPC cannot use the key.
     """
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP521R1):
-        raise BadMaterial(f"{path}: the certificate has a P-521 key, which gRPC cannot use")
+        raise TlsFileError(f"{path}: the certificate has a P-521 key, which gRPC cannot use")
     usage = _extension(certificate, x509.KeyUsage, path)
     if usage is not None and not usage.digital_signature:
-        raise BadMaterial(f"{path}: the certificate's key usage lacks digital signature")
+        raise TlsFileError(f"{path}: the certificate's key usage lacks digital signature")
 
 
 def check_is_ca(certificate: x509.Certificate, path: Path) -> None:
     """Check that a certificate may sign others (RFC 5280, 4.2.1.3 and 4.2.1.9), or no client would accept them.
 
     Raises:
-        BadMaterial: it is not a CA certificate.
+        TlsFileError: it is not a CA certificate.
     """
     if certificate.version is x509.Version.v1 and certificate.issuer == certificate.subject:
         return  # such old roots have no extensions, and OpenSSL accepts them
     constraints = _extension(certificate, x509.BasicConstraints, path)
     usage = _extension(certificate, x509.KeyUsage, path)
     if constraints is None or not constraints.ca or (usage is not None and not usage.key_cert_sign):
-        raise BadMaterial(f"{path}: the certificate is not a CA's, so it may not sign others")
+        raise TlsFileError(f"{path}: the certificate is not a CA's, so it may not sign others")
 
 
 def _extension(certificate: x509.Certificate, kind: type[_Extension], path: Path) -> _Extension | None:
@@ -128,26 +128,26 @@ def _extension(certificate: x509.Certificate, kind: type[_Extension], path: Path
     except x509.ExtensionNotFound:
         return None
     except _PARSE_ERRORS as error:
-        raise BadMaterial(f"{path}: a certificate in it is damaged") from error
+        raise TlsFileError(f"{path}: a certificate in it is damaged") from error
 
 
 def parse_key(pem: bytes, path: Path) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
     """Return a private key that every listener can use.
 
     Raises:
-        BadMaterial: the file holds no key, or the key is encrypted, or of a kind that a listener cannot use.
+        TlsFileError: the file holds no key, or the key is encrypted, or of a kind that a listener cannot use.
     """
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except TypeError as error:
-        raise BadMaterial(f"{path}: the key is encrypted; a plain one is needed") from error
+        raise TlsFileError(f"{path}: the key is encrypted; a plain one is needed") from error
     except _PARSE_ERRORS as error:
-        raise BadMaterial(f"{path}: does not hold a PEM private key") from error
+        raise TlsFileError(f"{path}: does not hold a PEM private key") from error
     if isinstance(key, ec.EllipticCurvePrivateKey) and isinstance(key.curve, _CURVES):
         return key
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= _RSA_BITS_MIN:
         return key
-    raise BadMaterial(
+    raise TlsFileError(
         f"{path}: a key of this kind cannot be used; P-256, P-384, P-521, or RSA of at least {_RSA_BITS_MIN} bits"
     )
 
@@ -156,17 +156,17 @@ def check_key(pem: bytes, certificate: x509.Certificate, path: Path) -> bytes:
     """Return the private key of a certificate as `encode_key` writes it.
 
     Raises:
-        BadMaterial: the key belongs to another certificate, or cannot be used.
+        TlsFileError: the key belongs to another certificate, or cannot be used.
     """
     key = parse_key(pem, path)
     if certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:  # it is parsed as a usual RSA key
-        raise BadMaterial(f"{path}: an RSA-PSS key cannot be used; a usual RSA key can")
+        raise TlsFileError(f"{path}: an RSA-PSS key cannot be used; a usual RSA key can")
     try:
         belongs = key.public_key() == certificate.public_key()
     except _PARSE_ERRORS:
         belongs = False
     if not belongs:
-        raise BadMaterial(f"{path}: the key does not belong to the certificate")
+        raise TlsFileError(f"{path}: the key does not belong to the certificate")
     return encode_key(key)
 
 

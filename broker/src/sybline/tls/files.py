@@ -5,14 +5,14 @@ from pathlib import Path
 from typing import Final
 
 from sybline import limits
-from sybline.util.watched_files import BadContent
+from sybline.util.watched_files import InvalidContentError
 
 CA_NAME: Final = "ca-cert.pem"  # the names of earlier versions (wire contract §13)
 CERTIFICATE_NAME: Final = "cert.pem"
 KEY_NAME: Final = "key.pem"
 
 
-class BadMaterial(BadContent):
+class TlsFileError(InvalidContentError):
     """Files that cannot be used for TLS. Each text names a file and the reason, without a line break."""
 
     def __init__(self, *texts: str) -> None:
@@ -23,7 +23,7 @@ class BadMaterial(BadContent):
 class Refusals:
     """Collects the errors of several checks, so that all are reported at once.
 
-    Each check runs in its own `with` block, which suppresses BadMaterial. `check` raises the collected errors.
+    Each check runs in its own `with` block, which suppresses TlsFileError. `check` raises the collected errors.
     """
 
     def __init__(self) -> None:
@@ -33,8 +33,8 @@ class Refusals:
         """Begin a check."""
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Record and suppress a BadMaterial error."""
-        if not isinstance(error, BadMaterial):
+        """Record and suppress a TlsFileError error."""
+        if not isinstance(error, TlsFileError):
             return False
         self._texts.update(dict.fromkeys(error.texts))
         return True
@@ -43,10 +43,10 @@ class Refusals:
         """Raise the collected errors, if any.
 
         Raises:
-            BadMaterial: it has the texts of all errors.
+            TlsFileError: it has the texts of all errors.
         """
         if self._texts:
-            raise BadMaterial(*self._texts)
+            raise TlsFileError(*self._texts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ def read_files(files: TlsFiles) -> Pem:
     """Return the present content of the files.
 
     Raises:
-        BadMaterial: files cannot be read, or are too large; the text names them all.
+        TlsFileError: files cannot be read, or are too large; the text names them all.
     """
     contents, refusals = {}, Refusals()
     for path in dict.fromkeys((files.certificate, files.key, files.ca, files.trusted)):
@@ -87,13 +87,13 @@ def read_file(path: Path) -> bytes:
     """Return the content of a file.
 
     Raises:
-        BadMaterial: it cannot be read, or is too large.
+        TlsFileError: it cannot be read, or is too large.
     """
     try:
         with path.open("rb") as file:
             content = file.read(limits.TLS_FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise BadMaterial(f"{path}: {error.strerror}") from error
+        raise TlsFileError(f"{path}: {error.strerror}") from error
     if len(content) > limits.TLS_FILE_BYTES_MAX:
-        raise BadMaterial(f"{path}: larger than {limits.TLS_FILE_BYTES_MAX} bytes")
+        raise TlsFileError(f"{path}: larger than {limits.TLS_FILE_BYTES_MAX} bytes")
     return content

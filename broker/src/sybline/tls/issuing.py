@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from sybline.clock import Clock
 from sybline.tls.certificates import encode_key, parse_certificates, parse_key
-from sybline.tls.files import CA_NAME, CERTIFICATE_NAME, KEY_NAME, BadMaterial
+from sybline.tls.files import CA_NAME, CERTIFICATE_NAME, KEY_NAME, TlsFileError
 from sybline.tls.signing import (
     Authority,
     LeafPlan,
@@ -70,7 +70,7 @@ class Issuer:
         """Make the files of a plan that are missing or no longer fit.
 
         Raises:
-            BadMaterial: a file holds something else than its name says, or the CA exists without its key.
+            TlsFileError: a file holds something else than its name says, or the CA exists without its key.
             OSError: a file cannot be written.
         """
         self._check_ca_key(plan.directory)
@@ -88,7 +88,7 @@ class Issuer:
         """Fail instead of replacing a CA whose key is missing, because the key may be kept elsewhere."""
         key, certificate = directory / CA_KEY_NAME, directory / CA_NAME
         if not self._force and certificate.exists() and not key.exists():
-            raise BadMaterial(
+            raise TlsFileError(
                 f"{key}: missing, and {certificate} is there: put the key back, "
                 "or replace everything with `sybline tls init --force`"
             )
@@ -108,7 +108,7 @@ class Issuer:
         if not self._force and path.exists():
             found = parse_key(path.read_bytes(), path)
             if not isinstance(found, ec.EllipticCurvePrivateKey):
-                raise BadMaterial(f"{path}: not a key that was made here")
+                raise TlsFileError(f"{path}: not a key that was made here")
             self.kept.append(path)
             return found
         key = make_key()

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from sybline.tls.certificates import (
-    CertificateFacts,
+    CertificateInfo,
     check_key,
     check_signs,
     check_validity,
@@ -25,7 +25,7 @@ from sybline.tls.certificates import (
     parse_certificates,
     parse_key,
 )
-from sybline.tls.files import BadMaterial, Pem, Refusals, TlsFiles
+from sybline.tls.files import Pem, Refusals, TlsFileError, TlsFiles
 
 HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
@@ -47,15 +47,15 @@ class Material:
     pem: Pem  # what was parsed, encoded again; for gRPC, which builds its own contexts
     listening: ssl.SSLContext
     dialling: ssl.SSLContext
-    certificate: CertificateFacts
-    trusted: tuple[CertificateFacts, ...]
+    certificate: CertificateInfo
+    trusted: tuple[CertificateInfo, ...]
 
 
 def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> Material:
     """Return validated material. `pem` is the content of the files; `files` only names them in errors.
 
     Raises:
-        BadMaterial: the content cannot be used; the texts name each file and the reason.
+        TlsFileError: the content cannot be used; the texts name each file and the reason.
     """
     refusals = Refusals()
     with refusals:
@@ -84,17 +84,17 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         listening = _listen(parsed, trusted, usage)
         dialling = _dial(parsed, trusted, usage)
     except (ssl.SSLError, OSError) as error:
-        raise BadMaterial(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
+        raise TlsFileError(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
     try:
         _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
-        raise BadMaterial(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
+        raise TlsFileError(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
     return Material(parsed, listening, dialling, facts, tuple(describe(each, files.trusted) for each in trusted))
 
 
-def _check_identity(facts: CertificateFacts, files: TlsFiles, usage: Usage) -> None:
+def _check_identity(facts: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
     if usage.identities and not set(usage.identities) & set(facts.uris):
-        raise BadMaterial(
+        raise TlsFileError(
             f"{files.certificate}: without the name URI:{usage.identities[0]} it is not the certificate "
             "of a member; it has " + (", ".join(facts.uris) or "no URI")
         )

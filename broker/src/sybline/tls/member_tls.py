@@ -38,7 +38,7 @@ class MemberTls:
         """Load the material.
 
         Raises:
-            BadMaterial: the files cannot be used.
+            TlsFileError: the files cannot be used.
         """
         self._plan = plan
         asks = plan.client_auth != "none" or plan.metrics_need_certificate

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.tls.files import Pem, TlsFiles, read_files
 from sybline.tls.material import Material, Usage, build_material
-from sybline.util.watched_files import BadContent, WatchedFiles
+from sybline.util.watched_files import InvalidContentError, WatchedFiles
 
 log = structlog.get_logger(__name__)
 
@@ -60,7 +60,7 @@ class TlsStore:
         """Use the content of the files.
 
         Raises:
-            BadMaterial: the files cannot be used.
+            TlsFileError: the files cannot be used.
         """
         self._watched.load()
         self._log("tls_material_loaded")
@@ -78,7 +78,7 @@ class TlsStore:
     def _build(self, pem: Pem) -> Material:
         return build_material(self._paths, pem, self._usage, now_s=self._clock.wall_ms() / 1000)
 
-    def _refused(self, error: BadContent) -> None:
+    def _refused(self, error: InvalidContentError) -> None:
         kept = self.material.certificate.serial
         log.error("tls_material_refused", usage=self.name, reason=str(error), kept_serial=kept)
 

@@ -57,7 +57,7 @@ _GROUPS: Final = Path("/sys/fs/cgroup")
 _LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of cgroups version 2 and version 1
 
 
-def settle_memory() -> None:
+def tune_memory() -> None:
     """Collect cycles less often, exclude existing objects from collection, and release large buffers when freed."""
     gc.collect()
     gc.freeze()
@@ -69,7 +69,7 @@ def settle_memory() -> None:
         mallopt(_M_TRIM_THRESHOLD, LARGE_BUFFER_BYTES)
 
 
-def give_back_memory() -> None:
+def release_free_memory() -> None:
     """Release free heap pages to the system. This takes milliseconds, so do not call it on the event loop."""
     malloc_trim = getattr(_C_LIBRARY, "malloc_trim", None)
     if malloc_trim is not None:

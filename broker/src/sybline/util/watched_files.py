@@ -11,7 +11,7 @@ Content = TypeVar("Content")
 Made = TypeVar("Made")
 
 
-class BadContent(Exception):
+class InvalidContentError(Exception):
     """The files cannot be used. The text names the file and the reason."""
 
 
@@ -22,15 +22,18 @@ class WatchedFiles(Generic[Content, Made]):
     """
 
     def __init__(
-        self, read: Callable[[], Content], make: Callable[[Content], Made], on_refused: Callable[[BadContent], None]
+        self,
+        read: Callable[[], Content],
+        make: Callable[[Content], Made],
+        on_refused: Callable[[InvalidContentError], None],
     ) -> None:
-        """`read` and `make` raise BadContent. `on_refused` is called once for each new error."""
+        """`read` and `make` raise InvalidContentError. `on_refused` is called once for each new error."""
         self._read = read
         self._make = make
         self._on_refused = on_refused
         self._made: Made | None = None
         self._used: Content | None = None  # The content from which `made` was built.
-        self.refusal: BadContent | None = None  # Why the current content was rejected.
+        self.refusal: InvalidContentError | None = None  # Why the current content was rejected.
         self.replaced = 0  # The number of successful reloads.
         self.refused = 0  # The number of distinct rejections.
 
@@ -44,7 +47,7 @@ class WatchedFiles(Generic[Content, Made]):
         """Read the files and use their content.
 
         Raises:
-            BadContent: the content cannot be used.
+            InvalidContentError: the content cannot be used.
         """
         content = self._read()
         self.adopt(content, self._make(content))
@@ -57,7 +60,7 @@ class WatchedFiles(Generic[Content, Made]):
         """Read the files, apply their content if it is new and valid, and return whether it was applied."""
         try:
             content = self._read()
-        except BadContent as error:
+        except InvalidContentError as error:
             self._refuse(error)
             return False
         # Rejected content is retried, because the cause may be transient, such as the clock or another file.
@@ -68,7 +71,7 @@ class WatchedFiles(Generic[Content, Made]):
         """Apply content unless the files changed meanwhile, in which case the next check sees the whole change."""
         try:
             made = self._make(content)
-        except BadContent as error:
+        except InvalidContentError as error:
             if self._is_still(content):
                 self._refuse(error)
             return False
@@ -81,10 +84,10 @@ class WatchedFiles(Generic[Content, Made]):
     def _is_still(self, content: Content) -> bool:
         try:
             return self._read() == content
-        except BadContent:
+        except InvalidContentError:
             return False
 
-    def _refuse(self, error: BadContent) -> None:
+    def _refuse(self, error: InvalidContentError) -> None:
         if self.refusal is not None and str(error) == str(self.refusal):
             return
         self.refusal = error

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from sybline.definitions.file import parse_text
-from sybline.definitions.model import BadDefinitions
+from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rules import check_rules
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import Names
@@ -52,11 +52,11 @@ def _check(key: str, files: Mapping[str, bytes]) -> tuple[str, ...]:
     def read_password(file: str) -> bytes:
         found = files.get(os.path.normpath(file))
         if found is None:
-            raise BadDefinitions(f"the ConfigMap and the Secret have no key {file}")
+            raise InvalidDefinitions(f"the ConfigMap and the Secret have no key {file}")
         return found
 
     try:
         check_rules(where, parse_text(where, files[key], read_password))
-    except BadDefinitions as error:
+    except InvalidDefinitions as error:
         return (str(error),)
     return ()

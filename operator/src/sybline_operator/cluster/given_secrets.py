@@ -7,7 +7,7 @@ from pathlib import Path
 
 from sybline.config import read_secret_text
 from sybline.tls.certificates import parse_certificates
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_pair
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
@@ -62,7 +62,7 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
             parse_certificates(found[setting], Path(setting))
         elif setting == "key_file" and "cert_file" in found:
             load_pair(context, found["cert_file"], found["key_file"] + b"\n")
-    except BadMaterial as error:
+    except TlsFileError as error:
         return str(error).removeprefix(f"{setting}: ")
     except ssl.SSLError as error:
         return error.reason.lower().replace("_", " ") if error.reason else "it is not PEM"

@@ -7,7 +7,7 @@ accepted more, and because Kubernetes may get new kinds of volumes.
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Any, Final
 
-from sybline.config.original_names import NAMES as ORIGINAL_NAMES
+from sybline.config.compat.original_names import NAMES as ORIGINAL_NAMES
 from sybline_operator.json_object import Json
 from sybline_operator.names import PORTS, Names
 

@@ -13,7 +13,7 @@ from typing import Final
 from cryptography import x509
 
 from sybline.tls.certificates import check_signs, parse_certificates
-from sybline.tls.files import BadMaterial, Pem, TlsFiles
+from sybline.tls.files import Pem, TlsFileError, TlsFiles
 from sybline.tls.material import Usage, build_material
 from sybline.tls.signing import names_of
 from sybline_operator.tls.material import CA_KEY, CERTIFICATE_KEY, PRIVATE_KEY, Material
@@ -30,10 +30,10 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
     """Reject material that members could not use, or that lacks a name which members or clients dial.
 
     Raises:
-        BadMaterial: the text names the key in the Secret and the reason.
+        TlsFileError: the text names the key in the Secret and the reason.
     """
     if len(material.authorities) > SOURCE_AUTHORITIES_MAX:
-        raise BadMaterial(
+        raise TlsFileError(
             f"{CA_KEY}: it has {len(material.authorities)} CAs, but may have {SOURCE_AUTHORITIES_MAX} at most; keep "
             "only those that the certificate comes from"
         )
@@ -41,12 +41,12 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
     pem = Pem(material.certificate, material.key, material.bundle, material.bundle)
     build_material(_NAMES, pem, usage, now_s=now_s)
     if not material.anchors:
-        raise BadMaterial(f"{CERTIFICATE_KEY}: comes from none of the CAs in {CA_KEY}")
+        raise TlsFileError(f"{CERTIFICATE_KEY}: comes from none of the CAs in {CA_KEY}")
     leaf, *_ = parse_certificates(material.certificate, Path(CERTIFICATE_KEY))
     check_signs(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
     lacking = [host for host in hosts if not has_name(leaf, host)]
     if lacking:
-        raise BadMaterial(f"{CERTIFICATE_KEY}: lacks the names {', '.join(lacking)}")
+        raise TlsFileError(f"{CERTIFICATE_KEY}: lacks the names {', '.join(lacking)}")
 
 
 def has_name(certificate: x509.Certificate, host: str) -> bool:

@@ -16,7 +16,7 @@ from typing import Final
 from cryptography import x509
 
 from sybline.tls.certificates import check_key, describe, encode_certificates, parse_certificates
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.signing import is_signed_by
 
 CERTIFICATE_KEY: Final = "tls.crt"
@@ -81,7 +81,7 @@ def read_material(data: Mapping[str, str]) -> Material:
     """Return the material in the data of a Secret.
 
     Raises:
-        BadMaterial: a key is missing or damaged, or the private key belongs to another certificate.
+        TlsFileError: a key is missing or damaged, or the private key belongs to another certificate.
     """
     certificate, key, ca = (decode(data, name) for name in (CERTIFICATE_KEY, PRIVATE_KEY, CA_KEY))
     leaf, *chain = parse_certificates(certificate, Path(CERTIFICATE_KEY))
@@ -99,7 +99,7 @@ def read_authorities(pem: bytes) -> frozenset[Ca]:
     """Return the CAs of a bundle.
 
     Raises:
-        BadMaterial: the bundle is damaged.
+        TlsFileError: the bundle is damaged.
     """
     return frozenset(_ca(each) for each in parse_certificates(pem, Path(CA_KEY)))
 
@@ -108,14 +108,14 @@ def decode(data: Mapping[str, str], key: str) -> bytes:
     """Return a value of a Secret.
 
     Raises:
-        BadMaterial: the Secret lacks the key, or its value is not base64.
+        TlsFileError: the Secret lacks the key, or its value is not base64.
     """
     try:
         value = base64.b64decode(data.get(key, ""))
     except binascii.Error as error:
-        raise BadMaterial(f"{key}: is damaged") from error
+        raise TlsFileError(f"{key}: is damaged") from error
     if not value:
-        raise BadMaterial(f"{key}: is missing")
+        raise TlsFileError(f"{key}: is missing")
     return value
 
 
@@ -123,7 +123,7 @@ def certificate_id(certificate: x509.Certificate) -> CertificateId:
     """Return the mark that identifies a certificate.
 
     Raises:
-        BadMaterial: the certificate is damaged.
+        TlsFileError: the certificate is damaged.
     """
     facts = describe(certificate, Path(CERTIFICATE_KEY))
     return CertificateId(facts.serial, int(facts.not_after_s))

@@ -20,7 +20,7 @@ from typing import Final
 from cryptography import x509
 from prometheus_client.parser import text_string_to_metric_families
 
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_pair
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
@@ -61,7 +61,7 @@ class Probe:
             return _parse_metrics(page, shown)
         except ssl.SSLCertVerificationError as error:
             return MemberTls(trouble=f"its certificate is not valid: {error.verify_message}")
-        except (_ProbeError, BadMaterial) as error:
+        except (_ProbeError, TlsFileError) as error:
             return MemberTls(trouble=str(error))
         except (OSError, http.client.HTTPException, ValueError) as error:
             return MemberTls(trouble=f"does not respond: {_reason(error)}")

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline.client.access import Certificates
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
@@ -201,7 +201,7 @@ class CertificateReconciler:
             return frozenset()
         try:
             return read_authorities(found.get("data", {}).get(CA_KEY, "").encode())
-        except BadMaterial:
+        except TlsFileError:
             return frozenset()
 
     def _publish(self, composed: Composed) -> None:
@@ -337,7 +337,7 @@ def _read_composed(found: Json | None) -> Composed | None:
         trusted_since_s = 0.0  # the annotation was removed; "now" at each pass would never become old
     try:
         return Composed(read_material(found.get("data", {})), trusted_since_s)
-    except BadMaterial:
+    except TlsFileError:
         return None
 
 

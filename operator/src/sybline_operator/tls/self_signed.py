@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from sybline.tls.certificates import check_is_ca, check_key, encode_key, parse_certificates, parse_key
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.signing import (
     Authority,
     LeafPlan,
@@ -46,7 +46,7 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     """Return the CA in the data of a Secret.
 
     Raises:
-        BadMaterial: the CA is damaged, or its key is of a kind that cannot sign here.
+        TlsFileError: the CA is damaged, or its key is of a kind that cannot sign here.
     """
     pem = decode(data, PRIVATE_KEY)
     certificate, *_ = parse_certificates(decode(data, CERTIFICATE_KEY), Path(CERTIFICATE_KEY))
@@ -54,7 +54,7 @@ def read_authority(data: Mapping[str, str]) -> Authority:
     check_key(pem, certificate, Path(PRIVATE_KEY))
     key = parse_key(pem, Path(PRIVATE_KEY))
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise BadMaterial(f"{PRIVATE_KEY}: the operator did not create this key")
+        raise TlsFileError(f"{PRIVATE_KEY}: the operator did not create this key")
     return Authority(certificate, key)
 
 

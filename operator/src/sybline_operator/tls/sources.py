@@ -9,7 +9,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from sybline.tls.files import BadMaterial
+from sybline.tls.files import TlsFileError
 from sybline.tls.signing import Authority
 from sybline_operator.cluster.idempotent_apply import apply_if_changed
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
@@ -98,7 +98,7 @@ class Source:
                 hosts=certificates.needed_names(self._wanted),
                 now_s=self._now.timestamp(),
             )
-        except BadMaterial as error:
+        except TlsFileError as error:
             text = f"the Secret {name} is not used: {error}"
             raise SourceRefused(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return material
@@ -151,7 +151,7 @@ class Source:
         annotations = found["metadata"].get("annotations", {})
         try:
             authority = self_signed.read_authority(found.get("data", {}))
-        except BadMaterial as error:
+        except TlsFileError as error:
             name = self._wanted.names.ca_secret
             text = f"the Secret {name} is not used: {error}; if you delete it, the operator creates a new CA"
             raise SourceRefused(Refusal.CERTIFICATE_UNUSABLE, text) from error
@@ -215,7 +215,7 @@ def _issued(found: Json | None) -> Material | None:
     """Return the issued material, or None if it is missing or cannot be used, so a new one is issued."""
     try:
         return None if found is None else read_material(found.get("data", {}))
-    except BadMaterial:
+    except TlsFileError:
         return None
 
 

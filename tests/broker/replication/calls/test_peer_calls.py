@@ -15,7 +15,7 @@ from sybline.replication.calls.peer_calls import PeerCalls
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
-from sybline.replication.pressure import Pressure, Resource, Shortage
+from sybline.replication.pressure import Pressure, Resource, ResourceAlarm
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
     NOTE_BYTES_MAX,
@@ -39,7 +39,7 @@ from sybline.util.fail_stop import FailStopEdge
 from tests.support.recorder import Recorder
 
 MEMBER, PEER, ORIGIN = 1, 2, 77
-GATHER_S = 0.005
+GROUP_COMMIT_LINGER_S = 0.005
 CALLERS = 5
 
 
@@ -111,7 +111,7 @@ class Bench:
             intake=intake,
             counters=self.counters,
             serve_note=lambda note: b"to " + note,
-            group_commit=GroupCommit(GATHER_S, self.monotonic_s),
+            group_commit=GroupCommit(GROUP_COMMIT_LINGER_S, self.monotonic_s),
         )
         self.proposals = Proposals(
             origin=ORIGIN,
@@ -241,9 +241,9 @@ def test_what_a_message_breaks_ends_the_member_and_later_frames_are_ignored(benc
 
 def test_what_peers_report_to_be_short_of_is_believed(bench: Bench) -> None:
     bench.frame(AlarmReport(disk=True, memory=False), peer=PEER)
-    assert bench.pressure.shortage(PEER) == Shortage(PEER, Resource.DISK)
+    assert bench.pressure.shortage(PEER) == ResourceAlarm(PEER, Resource.DISK)
     bench.frame(AlarmReport(disk=False, memory=True), peer=PEER)
-    assert bench.pressure.shortage(PEER) == Shortage(PEER, Resource.MEMORY)
+    assert bench.pressure.shortage(PEER) == ResourceAlarm(PEER, Resource.MEMORY)
     bench.frame(AlarmReport(disk=False, memory=False), peer=PEER)
     assert bench.pressure.shortage(PEER) is None
 
@@ -255,7 +255,7 @@ def test_a_leader_proposes_to_itself(bench: Bench) -> None:
     ((_, refused),) = bench.node.appended
     refused(Obstacle.TOO_MANY)
     assert answer.done()
-    assert bench.counters.proposals_refused == 1
+    assert bench.counters.proposals_rejected == 1
     assert bench.wire.sent == []
 
 
@@ -282,8 +282,8 @@ def test_commands_leave_a_busy_follower_together_when_as_many_callers_are_back_o
     assert len(bench.wire.sent) == 2 * CALLERS, "as many callers are back"
     bench.answer(CALLERS)
     bench.propose()
-    assert bench.route.next_event_s <= bench.now_s + GATHER_S
-    bench.turn(after_s=GATHER_S)
+    assert bench.route.next_event_s <= bench.now_s + GROUP_COMMIT_LINGER_S
+    bench.turn(after_s=GROUP_COMMIT_LINGER_S)
     assert len(bench.wire.sent) == 2 * CALLERS + 1, "they do not wait for long"
 
 
@@ -294,7 +294,7 @@ def test_commands_that_gather_when_the_leader_changes_leave_once_for_the_next_on
     bench.propose()
     assert len(bench.wire.sent) == CALLERS
     bench.lead(3)
-    bench.turn(after_s=GATHER_S)
+    bench.turn(after_s=GROUP_COMMIT_LINGER_S)
     assert [peer for peer, _ in bench.wire.sent[CALLERS:]] == [3]
 
 

@@ -144,7 +144,7 @@ def test_a_refused_proposal_is_offered_again_and_may_still_succeed(bench: Bench)
     bench.open_route()
     sequence, answer = bench.add()
     bench.proposals.rejected(sequence, None)
-    bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
+    bench.pass_time(limits.REJECTED_RETRY_S + 0.001)
     assert bench.sequences_sent() == [sequence, sequence]
     bench.proposals.applied(sequence, Done())
     assert answer.outcome == Done()
@@ -157,7 +157,7 @@ def test_what_was_only_ever_refused_is_definitely_not_applied(bench: Bench) -> N
         if answer.done():
             break
         bench.proposals.rejected(sequence, None)
-        bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
+        bench.pass_time(limits.REJECTED_RETRY_S + 0.001)
         if not answer.done() and bench.sequences_sent()[-1] == sequence:
             continue
     bench.proposals.rejected(sequence, None)
@@ -265,4 +265,4 @@ def test_poll_asks_to_be_called_at_the_next_event(bench: Bench) -> None:
     assert bench.proposals.poll(bench.now_s) == bench.now_s + 7
     sequence, _ = bench.add(deadline_s=20)
     bench.proposals.rejected(sequence, None)
-    assert bench.proposals.poll(bench.now_s) == bench.now_s + limits.REFUSED_RETRY_S
+    assert bench.proposals.poll(bench.now_s) == bench.now_s + limits.REJECTED_RETRY_S

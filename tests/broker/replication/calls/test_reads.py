@@ -86,7 +86,7 @@ def test_a_refused_request_is_repeated_until_five_seconds_have_passed(bench: Ben
     answer = bench.add()
     bench.reads.flush()
     bench.reads.on_response(bench.asked[-1][0], None, b"")
-    bench.pass_time(limits.REFUSED_RETRY_S + 0.001)
+    bench.pass_time(limits.REJECTED_RETRY_S + 0.001)
     assert len(bench.asked) == 2
     bench.reads.on_response(bench.asked[-1][0], None, b"")
     bench.pass_time(limits.LEADER_WAIT_S)

@@ -160,8 +160,8 @@ async def test_members_of_another_cluster_or_secret_never_meet(
     ports: dict[int, int], cluster: str, secret: bytes
 ) -> None:
     async with listening(1, ports) as one, listening(3, ports, cluster=cluster, secret=secret) as x:
-        await until(lambda: one.counters.handshakes_refused >= 2, "refused more than once")
-        await until(lambda: x.counters.handshakes_refused >= 2, "and told so")
+        await until(lambda: one.counters.handshakes_rejected >= 2, "refused more than once")
+        await until(lambda: x.counters.handshakes_rejected >= 2, "and told so")
     assert one.inbox.events == []
     assert x.inbox.events == []
 
@@ -187,7 +187,7 @@ async def test_a_stranger_is_cut_off_and_nothing_reaches_the_member(ports: dict[
                     answer = await reader.read()
         assert b"sybline" not in answer.lower()
         refused = one.counters
-        await until(lambda: refused.handshakes_refused + refused.peer_frames_refused == 1, "counted once")
+        await until(lambda: refused.handshakes_rejected + refused.peer_frames_rejected == 1, "counted once")
     assert one.inbox.events == []
     assert one.inbox.frames == []
 
@@ -242,10 +242,10 @@ async def test_strangers_do_not_fill_the_log_whatever_they_say(
         refused = one.counters
 
         async def say(garbage: bytes) -> None:
-            before = refused.handshakes_refused + refused.peer_frames_refused
+            before = refused.handshakes_rejected + refused.peer_frames_rejected
             async with dialled(ports[1]) as (_, writer):
                 writer.write(garbage)
-                await until(lambda: refused.handshakes_refused + refused.peer_frames_refused > before, "refused")
+                await until(lambda: refused.handshakes_rejected + refused.peer_frames_rejected > before, "refused")
 
         with capture_logs() as lines:
             for number in range(2 * most):
@@ -293,7 +293,7 @@ async def test_an_oversize_frame_is_refused_before_its_bytes_are_waited_for(port
         raw = three.transport._live[1]._transport
         assert raw is not None
         raw.write(struct.pack("<IB", limits.FRAME_BYTES_MAX + 1, KIND))
-        await until(lambda: one.counters.peer_frames_refused == 1, "refused")
+        await until(lambda: one.counters.peer_frames_rejected == 1, "refused")
         await until(lambda: len(three.inbox.events) >= 3, "connected afresh")
     assert one.inbox.frames == []
 
@@ -307,7 +307,7 @@ async def test_a_frame_the_member_cannot_read_closes_the_connection(ports: dict[
         three.transport.send(1, KIND, b"never seen")
         await until(lambda: len(one.inbox.events) >= 3, "cut off and connected again")
     assert one.inbox.frames == [(3, KIND, b"good")]
-    assert one.counters.peer_frames_refused == 1
+    assert one.counters.peer_frames_rejected == 1
 
 
 async def test_a_peer_that_reads_nothing_is_cut_off_at_the_bound(

@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from sybline.state_machine.accounts.roles import PATTERNS_SINCE
 from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, KEY_ACTIONS, QUEUE_ACTIONS, Action
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     AssignRole,
     Bind,
@@ -23,17 +24,16 @@ from sybline.state_machine.commands import (
     DeleteRole,
     DeleteUser,
     Discard,
+    Nack,
     Permission,
     Purge,
     RaiseVersion,
     Redrive,
-    Return,
     SetQueueAccess,
-    Settle,
     UnassignRole,
     Unbind,
 )
-from sybline.state_machine.replies import CheckedOut, Done, Moved, Reason, Refused
+from sybline.state_machine.replies import CheckedOut, Done, Moved, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas, batch, reason_of
 
 EVERY = tuple(Action)
@@ -48,10 +48,10 @@ BUILT_IN = {
 GUARDED: tuple[tuple[Action, str, Callable[[Caller], AnyCommand]], ...] = (
     (Action.SUBMIT_BATCHED_MESSAGES, "k", lambda who: batch(who, ("k", b"x"))),
     (Action.GET_MESSAGES, "q", lambda who: Checkout(who, "q", 1, 1_000, 1_000)),
-    (Action.ACK, "q", lambda who: Settle(who, "q", ())),
-    (Action.BATCH_ACK, "q", lambda who: Settle(who, "q", (), True)),
-    (Action.ACK, "q", lambda who: Return(who, "q", ())),
-    (Action.BATCH_ACK, "q", lambda who: Return(who, "q", (), True)),
+    (Action.ACK, "q", lambda who: Ack(who, "q", ())),
+    (Action.BATCH_ACK, "q", lambda who: Ack(who, "q", (), True)),
+    (Action.ACK, "q", lambda who: Nack(who, "q", ())),
+    (Action.BATCH_ACK, "q", lambda who: Nack(who, "q", (), True)),
     (Action.BATCH_ACK, "q", lambda who: Discard(who, "q", ())),
     (Action.PURGE_QUEUE, "q", lambda who: Purge(who, "q")),
     (Action.REDRIVE_QUEUE, "q", lambda who: Redrive(who, "q", 1)),
@@ -83,8 +83,8 @@ def allow(action: Action, *entities: str, deny: Sequence[str] = ()) -> Permissio
     return Permission(action.value, entities, tuple(deny))
 
 
-def denied(action: Action, entity: str = "") -> Refused:
-    return Refused(Reason.FORBIDDEN, entity, (action.value,))
+def denied(action: Action, entity: str = "") -> Rejected:
+    return Rejected(Reason.FORBIDDEN, entity, (action.value,))
 
 
 # --- roles ---
@@ -113,14 +113,14 @@ def test_every_command_needs_its_permission_and_no_other(
     role(replicas, "just-this", allow(action, ANY))
     replicas.apply(AssignRole(replicas.root, "ann", "just-this"))
     reply = replicas.apply(command(caller))
-    assert not (isinstance(reply, Refused) and reply.reason is Reason.FORBIDDEN)
+    assert not (isinstance(reply, Rejected) and reply.reason is Reason.FORBIDDEN)
     others = tuple(allow(other, ANY) for other in Action if other is not action)
     role(replicas, "all-but-this", *others)
     nearly = replicas.user("bob", "all-but-this")
     assert replicas.apply(command(nearly)) == denied(action, entity)
 
 
-def test_reg_s5a_a_deny_of_one_queue_beats_the_allow_of_all(replicas: Replicas) -> None:
+def test_a_deny_of_one_queue_beats_the_allow_of_all(replicas: Replicas) -> None:
     role(replicas, "most", allow(Action.GET_MESSAGES, ANY, deny=("q1",)))
     caller = replicas.user("ann", "most", "CONSUMER")
     for queue in ("q1", "q2"):
@@ -174,14 +174,14 @@ def test_a_caller_is_refused_under_another_name_and_with_another_session(replica
         assert reason_of(replicas.apply(DeleteQueue(caller, "q"))) is Reason.UNAUTHENTICATED
 
 
-def test_reg_a9_without_roles_there_is_one_denial_whatever_was_before(replicas: Replicas) -> None:
+def test_without_roles_there_is_one_denial_whatever_was_before(replicas: Replicas) -> None:
     had, never = replicas.user("ann", "CONSUMER"), replicas.user("bob")
     replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER"))
     replies = {replicas.apply(Checkout(who, "q", 1, 1_000, 1_000)) for who in (had, never)}
     assert replies == {denied(Action.GET_MESSAGES, "q")}
 
 
-def test_reg_s5e_without_permission_known_and_unknown_names_are_denied_alike(replicas: Replicas) -> None:
+def test_without_permission_known_and_unknown_names_are_denied_alike(replicas: Replicas) -> None:
     caller = replicas.user("ann", "PRODUCER", "CONSUMER")
     replicas.user("bob", "CONSUMER")
     for command, action in ((AssignRole, "AssignRole"), (UnassignRole, "UnassignRole")):
@@ -204,7 +204,7 @@ def test_a_role_that_the_edge_should_have_refused_is_a_bug_and_not_a_role(replic
     )
     for permissions in broken:
         reply = replicas.apply(CreateRole(replicas.root, "bad", "{}", permissions))
-        assert reply == Refused(Reason.INTERNAL, "ValueError")
+        assert reply == Rejected(Reason.INTERNAL, "ValueError")
     assert "bad" not in replicas.machine.role_names()
 
 
@@ -337,7 +337,7 @@ class RolesAgainstModel(RuleBasedStateMachine):
         elif repr(self.documents[name]) == raw:
             assert reply == Done(changed=False)
         else:
-            assert reply == Refused(Reason.ROLE_EXISTS, name)
+            assert reply == Rejected(Reason.ROLE_EXISTS, name)
 
     @rule()
     def put_patterns_in_force(self) -> None:
@@ -347,7 +347,7 @@ class RolesAgainstModel(RuleBasedStateMachine):
     def delete(self, name: str) -> None:
         reply = self.replicas.apply(DeleteRole(self.replicas.root, name))
         if any(name in roles for roles in self.assigned.values()):
-            assert reply == Refused(Reason.ROLE_ASSIGNED, name)
+            assert reply == Rejected(Reason.ROLE_ASSIGNED, name)
         elif self.documents.pop(name, None) is not None:
             assert reply == Done()
 
@@ -355,7 +355,7 @@ class RolesAgainstModel(RuleBasedStateMachine):
     def assign(self, user: str, name: str) -> None:
         reply = self.replicas.apply(AssignRole(self.replicas.root, user, name))
         if name not in self.documents:
-            assert reply == Refused(Reason.ROLE_NOT_FOUND, name)
+            assert reply == Rejected(Reason.ROLE_NOT_FOUND, name)
             return
         assert reply == Done(changed=name not in self.assigned[user])
         if name not in self.assigned[user]:

@@ -20,7 +20,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AnyReply, Done, Enqueued, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Done, Enqueued, Reason, Rejected
 from tests.support.checkpoints import restarted
 from tests.support.replicas import PASSWORD, Replicas, batch, consumer_named, reason_of, token_named
 
@@ -68,7 +68,7 @@ def test_a_new_cluster_has_no_user_until_the_first_administrator_is_created() ->
     assert [credential.username for credential in replicas.machine.credentials()] == ["root"]
 
 
-def test_reg_s3a_the_first_administrator_is_never_created_again(replicas: Replicas) -> None:
+def test_the_first_administrator_is_never_created_again(replicas: Replicas) -> None:
     replicas.user("ann", "ROOT")
     assert change_password(replicas, replicas.root) == Done()
     assert replicas.apply(BootstrapAdmin("root", PASSWORD)) == AGAIN
@@ -84,7 +84,7 @@ def test_reg_s3a_the_first_administrator_is_never_created_again(replicas: Replic
     assert replicas.machine.user_names() == ("ann",)
 
 
-def test_reg_s3b_a_deleted_user_stays_deleted(replicas: Replicas) -> None:
+def test_a_deleted_user_stays_deleted(replicas: Replicas) -> None:
     for name in ("ann", "bob"):
         replicas.user(name)
         assert replicas.apply(DeleteUser(replicas.root, name)) == Done()
@@ -98,11 +98,11 @@ def test_a_taken_name_is_refused_and_keeps_its_password(replicas: Replicas) -> N
     replicas.user("ann", "CONSUMER")
     before = replicas.machine.credential("ann")
     reply = replicas.apply(CreateUser(replicas.root, "ann", OTHER_PASSWORD))
-    assert reply == Refused(Reason.USER_EXISTS, "ann")
+    assert reply == Rejected(Reason.USER_EXISTS, "ann")
     assert replicas.machine.credential("ann") == before
 
 
-def test_reg_a7_a_user_is_deleted_with_sessions_leases_and_idempotency_keys(replicas: Replicas) -> None:
+def test_a_user_is_deleted_with_sessions_leases_and_idempotency_keys(replicas: Replicas) -> None:
     ann = replicas.user("ann", "PRODUCER", "CONSUMER")
     replicas.declare("q", retry_limit=1)
     replicas.apply(batch(ann, ("q", b"x"), key="once"))
@@ -121,7 +121,7 @@ def test_reg_a7_a_user_is_deleted_with_sessions_leases_and_idempotency_keys(repl
     assert not again.duplicate
 
 
-def test_reg_s5b_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replicas) -> None:
+def test_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replicas) -> None:
     replicas.user("ann", "ROOT", "PRODUCER")
     old_epoch = epoch(replicas, "ann")
     replicas.apply(DeleteUser(replicas.root, "ann"))
@@ -133,14 +133,14 @@ def test_reg_s5b_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replica
 
 
 def test_the_last_user_stays(replicas: Replicas) -> None:
-    assert replicas.apply(DeleteUser(replicas.root, "root")) == Refused(Reason.LAST_USER)
+    assert replicas.apply(DeleteUser(replicas.root, "root")) == Rejected(Reason.LAST_USER)
 
 
 def test_the_last_holder_of_root_keeps_it(replicas: Replicas) -> None:
     replicas.user("ann", "ADMIN")
-    assert replicas.apply(DeleteUser(replicas.root, "root")) == Refused(Reason.LAST_ROOT)
+    assert replicas.apply(DeleteUser(replicas.root, "root")) == Rejected(Reason.LAST_ROOT)
     reply = replicas.apply(UnassignRole(replicas.root, "root", "ROOT"))
-    assert reply == Refused(Reason.LAST_ROOT)
+    assert reply == Rejected(Reason.LAST_ROOT)
     replicas.apply(AssignRole(replicas.root, "ann", "ROOT"))
     assert replicas.apply(UnassignRole(replicas.root, "root", "ROOT")) == Done()
     assert reason_of(create_role(replicas, "r")) is Reason.FORBIDDEN
@@ -160,7 +160,7 @@ def test_one_user_with_root_can_always_take_back_any_role(replicas: Replicas, ro
         UnassignRole(replicas.root, "root", "ROOT"),
         DeleteUser(replicas.root, "root"),
     ):
-        assert replicas.apply(command) == Refused(Reason.LAST_ROOT)
+        assert replicas.apply(command) == Rejected(Reason.LAST_ROOT)
     assert replicas.apply(AssignRole(admin, "root", "PRODUCER")) == Done()
     assert replicas.apply(UnassignRole(replicas.root, "bob", role)) == Done()
     assert replicas.apply(AssignRole(admin, "root", role)) == Done()
@@ -172,12 +172,12 @@ def test_a_user_may_delete_itself(replicas: Replicas) -> None:
     assert reason_of(replicas.apply(DeleteUser(ann, "ann"))) is Reason.UNAUTHENTICATED
 
 
-def test_reg_s5d_only_root_grants_or_revokes_root_or_deletes_its_holder(replicas: Replicas) -> None:
+def test_only_root_grants_or_revokes_root_or_deletes_its_holder(replicas: Replicas) -> None:
     admin = replicas.user("ann", "ADMIN")
     replicas.user("bob", "ROOT")
 
-    def denied(action: str, subject: str) -> Refused:
-        return Refused(Reason.FORBIDDEN, subject, (action,))
+    def denied(action: str, subject: str) -> Rejected:
+        return Rejected(Reason.FORBIDDEN, subject, (action,))
 
     for user in ("ann", "bob", "unknown"):
         reply = replicas.apply(AssignRole(admin, user, "ROOT"))
@@ -190,14 +190,14 @@ def test_reg_s5d_only_root_grants_or_revokes_root_or_deletes_its_holder(replicas
 
 
 # --- passwords ---
-def test_reg_a2_of_two_password_changes_at_once_one_wins(replicas: Replicas) -> None:
+def test_of_two_password_changes_at_once_one_wins(replicas: Replicas) -> None:
     first, second = replicas.session("first"), replicas.session("second")
     checked = epoch(replicas, "root")
     assert change_password(replicas, first, checked_epoch=checked) == Done()
     reply = change_password(replicas, second, checked_epoch=checked)
     assert reason_of(reply) is Reason.UNAUTHENTICATED, "its session has ended"
     reply = change_password(replicas, first, password=PASSWORD, checked_epoch=checked)
-    assert reply == Refused(Reason.INVALID_LOGIN)
+    assert reply == Rejected(Reason.INVALID_LOGIN)
     credential = replicas.machine.credential("root")
     assert credential is not None
     assert credential.password == OTHER_PASSWORD
@@ -223,7 +223,7 @@ def test_a_hash_of_an_earlier_password_or_user_is_not_renewed(replicas: Replicas
     assert credential.password == OTHER_PASSWORD
 
 
-def test_reg_s6b_a_password_change_ends_the_other_sessions_at_once(replicas: Replicas) -> None:
+def test_a_password_change_ends_the_other_sessions_at_once(replicas: Replicas) -> None:
     ann = replicas.user("ann", "ROOT")
     other = replicas.login("ann", "other")
     replicas.login("ann", "ann-again", resume="ann")
@@ -236,11 +236,11 @@ def test_reg_s6b_a_password_change_ends_the_other_sessions_at_once(replicas: Rep
     assert replicas.holder_of("ann") == replicas.holder_of("ann-again") == ann
     assert replicas.fetch(ann, "q") == sent, "its leases have returned, uncounted"
     late = OpenSession("ann", old_epoch, token_named("late"), consumer_named("late"), 1_000)
-    assert replicas.apply(late) == Refused(Reason.INVALID_LOGIN)
+    assert replicas.apply(late) == Rejected(Reason.INVALID_LOGIN)
     assert replicas.holder_of("root") == replicas.root
 
 
-def test_reg_s6b_a_role_change_counts_at_once_in_every_session(replicas: Replicas) -> None:
+def test_a_role_change_counts_at_once_in_every_session(replicas: Replicas) -> None:
     callers = replicas.user("ann", "PRODUCER"), replicas.login("ann", "other")
     replicas.declare("q")
     assert all(replicas.publish("q", by=caller) for caller in callers)
@@ -255,28 +255,28 @@ def test_reg_s6b_a_role_change_counts_at_once_in_every_session(replicas: Replica
 def test_the_same_role_document_again_is_ok_and_another_is_refused(replicas: Replicas) -> None:
     assert create_role(replicas, "r", "one") == Done()
     assert create_role(replicas, "r", "one") == AGAIN
-    assert create_role(replicas, "r", "two") == Refused(Reason.ROLE_EXISTS, "r")
+    assert create_role(replicas, "r", "two") == Rejected(Reason.ROLE_EXISTS, "r")
     assert "r" in replicas.machine.role_names()
 
 
 @pytest.mark.parametrize("name", ["ROOT", "ADMIN", "PRODUCER", "CONSUMER", "DENY"])
 def test_a_built_in_role_can_neither_be_replaced_nor_deleted(replicas: Replicas, name: str) -> None:
-    assert create_role(replicas, name, "") == Refused(Reason.ROLE_EXISTS, name)
+    assert create_role(replicas, name, "") == Rejected(Reason.ROLE_EXISTS, name)
     reply = replicas.apply(DeleteRole(replicas.root, name))
-    assert reply == Refused(Reason.ROLE_BUILT_IN, name)
+    assert reply == Rejected(Reason.ROLE_BUILT_IN, name)
 
 
 def test_a_role_is_deleted_only_when_no_user_has_it(replicas: Replicas) -> None:
     create_role(replicas, "r")
     replicas.user("ann", "r")
     delete = DeleteRole(replicas.root, "r")
-    assert replicas.apply(delete) == Refused(Reason.ROLE_ASSIGNED, "r")
+    assert replicas.apply(delete) == Rejected(Reason.ROLE_ASSIGNED, "r")
     replicas.apply(DeleteUser(replicas.root, "ann"))
     assert replicas.apply(delete) == Done()
     assert "r" not in replicas.machine.role_names()
 
 
-def test_reg_a11_a_role_assigned_twice_is_gone_after_one_unassignment(replicas: Replicas) -> None:
+def test_a_role_assigned_twice_is_gone_after_one_unassignment(replicas: Replicas) -> None:
     replicas.user("ann", "CONSUMER")
     assert replicas.apply(AssignRole(replicas.root, "ann", "CONSUMER")) == AGAIN
     assert replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER")) == Done()
@@ -285,12 +285,12 @@ def test_reg_a11_a_role_assigned_twice_is_gone_after_one_unassignment(replicas: 
 
 def test_assignments_of_what_does_not_exist_name_it(replicas: Replicas) -> None:
     replicas.user("ann")
-    no_user, no_role = Refused(Reason.USER_NOT_FOUND, "x"), Refused(Reason.ROLE_NOT_FOUND, "x")
+    no_user, no_role = Rejected(Reason.USER_NOT_FOUND, "x"), Rejected(Reason.ROLE_NOT_FOUND, "x")
     for command in (AssignRole, UnassignRole):
         assert replicas.apply(command(replicas.root, "x", "ROOT")) == no_user
         assert replicas.apply(command(replicas.root, "ann", "x")) == no_role
     reply = replicas.apply(UnassignRole(replicas.root, "ann", "ADMIN"))
-    assert reply == Refused(Reason.ROLE_NOT_ASSIGNED, "ADMIN", ("ann",))
+    assert reply == Rejected(Reason.ROLE_NOT_ASSIGNED, "ADMIN", ("ann",))
     assert replicas.apply(DeleteUser(replicas.root, "x")) == no_user
     assert replicas.apply(DeleteRole(replicas.root, "x")) == no_role
 
@@ -353,13 +353,13 @@ def _with_right_to_change(replicas: Replicas, username: str) -> Caller:
 def test_a_repeated_password_change_is_ok_for_the_session_that_did_it(replicas: Replicas) -> None:
     ann = replicas.user("ann", "ADMIN")
     guess = change_password(replicas, ann, already_current=True)
-    assert guess == Refused(Reason.INVALID_LOGIN), "it has not changed it"
+    assert guess == Rejected(Reason.INVALID_LOGIN), "it has not changed it"
     assert change_password(replicas, ann) == Done()
     assert change_password(replicas, ann, already_current=True) == AGAIN
     stale = change_password(replicas, ann, already_current=True, checked_epoch=1)
-    assert stale == Refused(Reason.INVALID_LOGIN)
+    assert stale == Rejected(Reason.INVALID_LOGIN)
     other = replicas.login("ann", "other")
-    assert change_password(replicas, other, already_current=True) == Refused(Reason.INVALID_LOGIN)
+    assert change_password(replicas, other, already_current=True) == Rejected(Reason.INVALID_LOGIN)
 
 
 def test_only_the_newest_operations_of_a_session_are_remembered(
@@ -373,7 +373,7 @@ def test_only_the_newest_operations_of_a_session_are_remembered(
     for name in ("x", "y"):
         replicas.apply(CreateUser(replicas.root, name, PASSWORD))
     replies = [replicas.apply(DeleteUser(replicas.root, name)) for name in ("a", "b", "c")]
-    assert replies == [Refused(Reason.USER_NOT_FOUND, "a"), AGAIN, AGAIN]
+    assert replies == [Rejected(Reason.USER_NOT_FOUND, "a"), AGAIN, AGAIN]
 
 
 def test_what_a_session_did_is_forgotten_in_time_and_with_it(replicas: Replicas) -> None:
@@ -402,7 +402,7 @@ def test_sessions_are_forgotten_in_the_order_of_their_newest_operation(replicas:
 
 
 # --- limits (Z-1) ---
-def test_reg_s8a_users_roles_and_roles_of_a_user_have_limits_that_are_named(
+def test_users_roles_and_roles_of_a_user_have_limits_that_are_named(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "USERS_MAX", 2)
@@ -410,11 +410,11 @@ def test_reg_s8a_users_roles_and_roles_of_a_user_have_limits_that_are_named(
     monkeypatch.setattr(limits, "ROLES_PER_USER_MAX", 2)
     replicas.user("ann", "ADMIN", "PRODUCER")
     reply = replicas.apply(CreateUser(replicas.root, "bob", PASSWORD))
-    assert reply == Refused(Reason.LIMIT, "users", (2,))
+    assert reply == Rejected(Reason.LIMIT, "users", (2,))
     reply = replicas.apply(AssignRole(replicas.root, "ann", "CONSUMER"))
-    assert reply == Refused(Reason.LIMIT, "roles of a user", (2,))
+    assert reply == Rejected(Reason.LIMIT, "roles of a user", (2,))
     assert create_role(replicas, "r") == Done()
-    assert create_role(replicas, "s") == Refused(Reason.LIMIT, "roles", (1,))
+    assert create_role(replicas, "s") == Rejected(Reason.LIMIT, "roles", (1,))
     assert create_role(replicas, "r") == AGAIN, "what exists is no new one"
 
 
@@ -440,12 +440,12 @@ def test_a_new_password_for_another_user_takes_what_would_make_that_user_again(r
         permissions = tuple(Permission(action, ("*",), ()) for action in actions if action != lacking)
         assert replicas.apply(CreateRole(replicas.root, f"no-{lacking}", lacking, permissions)) == Done()
         caller = replicas.user(f"without-{lacking}", f"no-{lacking}")
-        assert replicas.apply(SetPassword(caller, "ann", OTHER_PASSWORD)) == Refused(Reason.FORBIDDEN, "", (lacking,))
+        assert replicas.apply(SetPassword(caller, "ann", OTHER_PASSWORD)) == Rejected(Reason.FORBIDDEN, "", (lacking,))
 
 
 def test_only_root_gives_root_a_new_password(replicas: Replicas) -> None:
     admin = replicas.user("admin", "ADMIN")
     refused = replicas.apply(SetPassword(admin, "root", OTHER_PASSWORD))
-    assert refused == Refused(Reason.FORBIDDEN, "root", ("ChangePassword",))
+    assert refused == Rejected(Reason.FORBIDDEN, "root", ("ChangePassword",))
     replicas.user("second", "ROOT")
     assert replicas.apply(SetPassword(replicas.root, "second", OTHER_PASSWORD)) == Done()

@@ -2,7 +2,7 @@
 
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AssignRole, EndSessions, Permission, RenewSession, ReplaceRole
-from sybline.state_machine.replies import Done, Moved, Reason, Refused, SessionOpened
+from sybline.state_machine.replies import Done, Moved, Reason, Rejected, SessionOpened
 from tests.support.replicas import START_MS, Replicas, consumer_named, reason_of, token_named
 
 READING = (Permission("GetMessages", ("*",), ()),)
@@ -26,7 +26,7 @@ def test_a_role_that_users_have_is_replaced_only_by_a_user_that_may_assign_roles
     maker = replicas.user("maker", "maker")
     assert replicas.apply(ReplaceRole(maker, "free", "", PURGING)) == Done()
     refused = replicas.apply(ReplaceRole(maker, "maker", "", PURGING))
-    assert refused == Refused(Reason.FORBIDDEN, "", ("AssignRole",))
+    assert refused == Rejected(Reason.FORBIDDEN, "", ("AssignRole",))
 
 
 def test_no_replaced_role_takes_the_last_root_its_power() -> None:

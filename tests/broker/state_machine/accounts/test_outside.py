@@ -6,7 +6,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.accounts.outside import RANDOM_BYTES, outside_consumer
+from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.commands import (
     Caller,
     ChangePassword,
@@ -32,7 +32,7 @@ def replicas() -> Replicas:
 def began(replicas: Replicas, user: str = "root") -> Caller:
     """Return the caller of a session that begins now. Nothing of it is in the log."""
     random = next(_numbers).to_bytes(RANDOM_BYTES)
-    return Caller(user, outside_consumer(random, replicas.machine.next_begin_ms()))
+    return Caller(user, external_consumer(random, replicas.machine.next_begin_ms()))
 
 
 def is_admitted(replicas: Replicas, caller: Caller) -> bool:

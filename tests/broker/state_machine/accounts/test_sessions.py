@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from sybline import limits
 from sybline.state_machine.commands import Caller, Checkout, CloseSession, DeleteUser, OpenSession
-from sybline.state_machine.replies import Done, Reason, Refused, SessionOpened, Settled
+from sybline.state_machine.replies import AckResult, Done, Reason, Rejected, SessionOpened
 from tests.support.replicas import LEASE_MS, Replicas, consumer_named, failures_of, reason_of, token_named
 
 TOKEN_MS = 60_000
@@ -28,7 +28,7 @@ def refusal(replicas: Replicas, caller: Caller) -> Reason:
 
 
 # --- login and tokens (S-1, S-2) ---
-def test_reg_a5_a_login_is_known_to_every_replica_at_once(replicas: Replicas) -> None:
+def test_a_login_is_known_to_every_replica_at_once(replicas: Replicas) -> None:
     reply = replicas.open_session("root", "new", token_ms=TOKEN_MS)
     consumer = consumer_named("new")
     assert reply == SessionOpened(consumer, replicas.now_ms + TOKEN_MS, resumed=False)
@@ -56,7 +56,7 @@ def test_a_token_ends_to_the_millisecond_even_without_a_call(replicas: Replicas)
 @pytest.mark.parametrize("username", ["root", "unknown"])
 def test_a_login_with_an_outdated_or_unknown_credential_is_refused(replicas: Replicas, username: str) -> None:
     command = OpenSession(username, 77, token_named("t"), consumer_named("t"), TOKEN_MS)
-    assert replicas.apply(command) == Refused(Reason.INVALID_LOGIN)
+    assert replicas.apply(command) == Rejected(Reason.INVALID_LOGIN)
     assert replicas.holder_of("t") is None
 
 
@@ -70,12 +70,12 @@ def test_a_login_without_identity_or_with_one_in_use_is_a_bug_and_no_session(rep
         (token_named("root"), consumer_named("t")),
     ):
         reply = replicas.apply(OpenSession("root", credential.epoch, token, consumer, TOKEN_MS))
-        assert reply == Refused(Reason.INTERNAL, "ValueError")
+        assert reply == Rejected(Reason.INTERNAL, "ValueError")
     assert replicas.machine.session_count() == 1
 
 
 # --- logout (S-5) ---
-def test_reg_a1a_logging_out_of_the_newer_session_ends_it_everywhere_and_only_it(replicas: Replicas) -> None:
+def test_logging_out_of_the_newer_session_ends_it_everywhere_and_only_it(replicas: Replicas) -> None:
     older, newer = replicas.session("older"), replicas.session("newer")
     replicas.logout(newer)
     assert replicas.holder_of("newer") is None
@@ -86,7 +86,7 @@ def test_reg_a1a_logging_out_of_the_newer_session_ends_it_everywhere_and_only_it
     assert reason_of(replicas.apply(again)) is Reason.UNAUTHENTICATED
 
 
-def test_reg_a6_a_logout_returns_leases_at_once_and_counts_no_failure(replicas: Replicas) -> None:
+def test_a_logout_returns_leases_at_once_and_counts_no_failure(replicas: Replicas) -> None:
     caller = replicas.session("consumer")
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q")
@@ -128,14 +128,14 @@ def test_a_deleted_user_with_many_leases_is_gone_at_once_and_ticks_return_them(
 
 
 # --- expiry (S-4, S-9) ---
-def test_reg_a6_leases_outlive_their_token_and_a_resumed_session_has_them(replicas: Replicas) -> None:
+def test_leases_outlive_their_token_and_a_resumed_session_has_them(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=1_000)
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q", lease_ms=200_000)
     replicas.tick(100_000)
     assert replicas.counts("q") == (0, 2, 0)
     assert replicas.login("root", "second", resume="short") == caller
-    assert replicas.settle(caller, "q", sent[:1]) == Settled(1)
+    assert replicas.settle(caller, "q", sent[:1]) == AckResult(1)
     assert replicas.fetch(caller, "q", repeated=True) == sent[1:]
 
 
@@ -160,7 +160,7 @@ def test_leases_that_outlast_the_resume_window_end_with_it_and_count(replicas: R
     assert replicas.counts("q-dlq") == (1, 0, 0)
 
 
-def test_reg_a1b_expired_sessions_leave_no_trace(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_sessions_leave_no_trace(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 7)
     due_ms, before = replicas.machine.next_due_ms(), len(replicas.machine.dump())
     for number in range(40):
@@ -182,13 +182,13 @@ def test_a_resume_keeps_the_identity_and_the_retry_memory(replicas: Replicas) ->
     replicas.settle(caller, "q", sent)
     reply = replicas.open_session("root", "t2", token_ms=TOKEN_MS, resume="t1")
     assert reply == SessionOpened(caller.consumer, replicas.now_ms + TOKEN_MS, resumed=True)
-    assert replicas.settle(caller, "q", sent) == Settled(1)
+    assert replicas.settle(caller, "q", sent) == AckResult(1)
     assert replicas.machine.session_count() == 2
     new = replicas.session("new")
     assert failures_of(replicas.settle(new, "q", sent)) == {sent[0]: Reason.MESSAGE_NOT_FOUND}
 
 
-def test_reg_w3_after_a_resume_the_old_token_works_for_a_while_though_it_had_expired(replicas: Replicas) -> None:
+def test_after_a_resume_the_old_token_works_for_a_while_though_it_had_expired(replicas: Replicas) -> None:
     caller = replicas.login("root", "old", token_ms=1_000)
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q", lease_ms=1_000_000)
@@ -198,7 +198,7 @@ def test_reg_w3_after_a_resume_the_old_token_works_for_a_while_though_it_had_exp
     assert replicas.holder_of("old") == replicas.holder_of("new") == caller
     replicas.tick(limits.OLD_TOKEN_GRACE_MS - 1)
     assert replicas.holder_of("old") == caller
-    assert replicas.settle(caller, "q", sent) == Settled(2)
+    assert replicas.settle(caller, "q", sent) == AckResult(2)
     replicas.tick(1)
     assert replicas.holder_of("old") is None
     assert replicas.holder_of("new") == caller
@@ -284,7 +284,7 @@ def test_a_session_whose_longest_token_was_pushed_out_ends_with_the_others(
 
 
 # --- limits (S-8) ---
-def test_reg_s8a_in_version_1_a_login_over_the_limits_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_in_version_1_a_login_over_the_limits_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     replicas = Replicas(version=1)
     monkeypatch.setattr(limits, "SESSIONS_MAX", 4)
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 3)
@@ -292,11 +292,11 @@ def test_reg_s8a_in_version_1_a_login_over_the_limits_is_refused(monkeypatch: py
     replicas.session("second")
     third = replicas.session("third")
     reply = replicas.open_session("ann", "ann-2")
-    assert reply == Refused(Reason.LIMIT, "sessions", (4,))
+    assert reply == Rejected(Reason.LIMIT, "sessions", (4,))
     assert replicas.login("root", "third-again", resume="third") == third, "is no further session"
     replicas.logout(replicas.login("ann", "ann-again", resume="ann"))
     reply = replicas.open_session("root", "fourth")
-    assert reply == Refused(Reason.LIMIT, "sessions of a user", (3,))
+    assert reply == Rejected(Reason.LIMIT, "sessions of a user", (3,))
     assert replicas.machine.session_count() == 3
     assert replicas.login("ann", "ann-3")
 
@@ -330,7 +330,7 @@ def test_a_login_is_refused_if_all_sessions_of_the_user_lease_messages(
     replicas.fetch(replicas.root, "q", 1)
     second = replicas.session("second")
     sent = replicas.fetch(second, "q", 1)
-    assert replicas.open_session("root", "third") == Refused(Reason.LIMIT, "sessions of a user", (2,))
+    assert replicas.open_session("root", "third") == Rejected(Reason.LIMIT, "sessions of a user", (2,))
     replicas.settle(second, "q", sent)
     assert replicas.session("third")
     assert replicas.holder_of("second") is None
@@ -404,7 +404,7 @@ class SessionsAgainstModel(RuleBasedStateMachine):
             assert reply == Done()
             self.sessions.remove(session)
         else:
-            assert reply == Refused(Reason.UNAUTHENTICATED)
+            assert reply == Rejected(Reason.UNAUTHENTICATED)
 
     @rule(after_ms=st.sampled_from((1, 999, 1_000, 29_000, 299_999, 300_000, 450_000)))
     def pass_time(self, after_ms: int) -> None:

@@ -1,7 +1,7 @@
 """ConfigureQueue: other limits for a queue that is in use (Q-9)."""
 
 from sybline.state_machine.commands import ConfigureQueue
-from sybline.state_machine.replies import Done, Reason, Refused
+from sybline.state_machine.replies import Done, Reason, Rejected
 from tests.support.replicas import Replicas, batch, reason_of
 
 
@@ -29,7 +29,7 @@ def test_programs_that_declare_the_first_or_the_new_limits_go_on_and_others_hear
     configure(replicas, "q", 8)
     for size in (1, 8):
         assert replicas.declare("q", size=size) == Done(changed=False)
-    assert replicas.declare("q", size=7) == Refused(Reason.QUEUE_EXISTS, "q", ("size", 8, 7))
+    assert replicas.declare("q", size=7) == Rejected(Reason.QUEUE_EXISTS, "q", ("size", 8, 7))
     assert replicas.stats("q").size == 8
 
 

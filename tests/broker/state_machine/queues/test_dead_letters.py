@@ -7,8 +7,8 @@ import pytest
 from sybline import limits
 from sybline.state_machine.commands import Bind, DeleteQueue, Purge, RaiseVersion, Redrive, Unbind
 from sybline.state_machine.pages import Paged
-from sybline.state_machine.queues.moves import Facts, MoveRecords
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Refused, Settled
+from sybline.state_machine.queues.moves import DeadLetterInfo, MoveRecords
+from sybline.state_machine.replies import AckResult, AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import Loss
 from tests.support.replicas import LEASE_MS, Replicas, batch, failures_of, ranges_of, reason_of
 
@@ -22,11 +22,11 @@ def bury(replicas: Replicas, queue: str = "q", count: int = 1, *, body: bytes = 
     """Publish messages and return them with the last failure they may have; they end in or before `queue`-dlq."""
     sent = replicas.publish(queue, count, body=body)
     assert replicas.fetch(replicas.root, queue) == sent
-    assert replicas.give_back(replicas.root, queue, sent) == Settled(count)
+    assert replicas.give_back(replicas.root, queue, sent) == AckResult(count)
     return sent
 
 
-def facts_of(replicas: Replicas, queue: str) -> list[Facts | None]:
+def facts_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo | None]:
     """Return why messages are in a queue; nothing shows it to clients yet."""
     moves = replicas.machine._state.queues[queue].moves
     found = [moves.get(key) for key in moves]
@@ -65,7 +65,7 @@ def test_a_queue_without_a_limit_that_is_older_than_version_2_keeps_its_messages
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     assert replicas.apply(RaiseVersion(2)) == Done()
-    assert replicas.give_back(replicas.root, "q", sent) == Settled(1)
+    assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
     assert replicas.fetch(replicas.root, "q") == sent
     assert replicas.declare("q", retry_limit=0) == Done(changed=False)
 
@@ -164,7 +164,7 @@ def test_a_discarded_message_leaves_at_once_and_is_counted(replicas: Replicas, d
     replicas.declare("q", retry_limit=9, dead_letter=dead_letter)
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
-    assert replicas.discard(replicas.root, "q", sent) == Settled(1)
+    assert replicas.discard(replicas.root, "q", sent) == AckResult(1)
     counters = replicas.stats("q").counters
     if dead_letter:
         assert counters.dead_lettered == {"discarded": 1}
@@ -183,7 +183,7 @@ def test_a_dead_letter_knows_where_it_came_from_why_and_when(replicas: Replicas)
         replicas.now_ms += 1_000
         replicas.give_back(replicas.root, "q", sent)
         times.append(replicas.now_ms)
-    assert facts_of(replicas, "q-dlq") == [Facts("q", "delivery_limit", 2, *times)]
+    assert facts_of(replicas, "q-dlq") == [DeadLetterInfo("q", "delivery_limit", 2, *times)]
 
 
 def test_dead_letters_stand_in_the_order_in_which_they_died(replicas: Replicas) -> None:
@@ -261,7 +261,7 @@ def test_many_messages_that_die_together_are_moved_by_several_commands(
 def test_a_letter_that_stays_does_not_collect_what_all_later_ones_died_of() -> None:
     moves = MoveRecords(Paged())
     for number in range(70_000):  # more than the numbers of one chunk
-        moves.add(number + 1, number, Facts("q", "delivery_limit", 1, number, number))
+        moves.add(number + 1, number, DeadLetterInfo("q", "delivery_limit", 1, number, number))
         if number:
             moves.forget(number + 1, 1)
     assert len(moves) == 1
@@ -349,7 +349,7 @@ def test_a_purge_leaves_leased_messages_with_their_holder_unless_told_otherwise(
     sent = replicas.publish("q", 5)
     replicas.fetch(replicas.root, "q", 2)
     assert replicas.apply(Purge(replicas.root, "q")) == Moved(3)
-    assert replicas.settle(replicas.root, "q", sent[:1]) == Settled(1)
+    assert replicas.settle(replicas.root, "q", sent[:1]) == AckResult(1)
     assert replicas.apply(Purge(replicas.root, "q", True)) == Moved(1)
     reply = replicas.settle(replicas.root, "q", sent[1:2])
     assert failures_of(reply) == {sent[1]: Reason.MESSAGE_NOT_FOUND}
@@ -403,7 +403,7 @@ def test_a_message_that_its_target_holds_already_stays_there_once(replicas: Repl
     replicas.apply(Bind(replicas.root, "q-dlq", "k"))
     sent = replicas.publish("k", 2)
     replicas.fetch(replicas.root, "q")
-    assert replicas.give_back(replicas.root, "q", sent) == Settled(2)
+    assert replicas.give_back(replicas.root, "q", sent) == AckResult(2)
     assert replicas.counts("q") == (0, 0, 0)
     assert replicas.stats("q-dlq").counters.merged == 2
     assert replicas.fetch(replicas.root, "q-dlq") == sent
@@ -412,7 +412,7 @@ def test_a_message_that_its_target_holds_already_stays_there_once(replicas: Repl
 def test_only_dead_letters_are_redriven(replicas: Replicas) -> None:
     replicas.declare("q")
     reply = replicas.apply(Redrive(replicas.root, "q", 1))
-    assert reply == Refused(Reason.NOT_DEAD_LETTER, "q")
+    assert reply == Rejected(Reason.NOT_DEAD_LETTER, "q")
     assert reason_of(replicas.apply(Redrive(replicas.root, "x", 1))) is Reason.QUEUE_NOT_FOUND
 
 
@@ -420,7 +420,7 @@ def test_dead_letters_whose_queue_is_gone_need_a_named_one(replicas: Replicas) -
     replicas.declare("q", retry_limit=1, dead_letter=True)
     dead = bury(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))
-    assert replicas.apply(Redrive(replicas.root, "q-dlq", 1)) == Refused(Reason.QUEUE_NOT_FOUND, "q")
+    assert replicas.apply(Redrive(replicas.root, "q-dlq", 1)) == Rejected(Reason.QUEUE_NOT_FOUND, "q")
     replicas.declare("other")
     assert replicas.apply(Redrive(replicas.root, "q-dlq", 1, "other")) == Moved(1)
     assert replicas.fetch(replicas.root, "other") == dead

@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Caller, DeleteUser, Renew
-from sybline.state_machine.replies import AnyReply, Done, Enqueued, KeyRefused, PartlyEnqueued, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Done, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import LEASE_MS, Replicas, frame, reason_of
 
 PRODUCER = b"p" * 16
@@ -31,8 +31,8 @@ def test_a_key_that_is_refused_spoils_no_other_of_its_frame(replicas: Replicas) 
     reply = send(replicas, 1, ("q", b"1"), ("nowhere", b"2"), ("small", b"3"), ("small", b"4"), ("q", b"5"))
     assert isinstance(reply, PartlyEnqueued)
     assert reply.keys == (
-        KeyRefused(1, Refused(Reason.KEY_NOT_FOUND, "nowhere", ("nowhere",))),
-        KeyRefused(2, Refused(Reason.QUEUE_FULL, "small", (1, 1, 1)), stored=1),
+        KeyRejected(1, Rejected(Reason.KEY_NOT_FOUND, "nowhere", ("nowhere",))),
+        KeyRejected(2, Rejected(Reason.QUEUE_FULL, "small", (1, 1, 1)), stored=1),
     )
     first = reply.index * limits.BATCH_MESSAGES_MAX
     assert replicas.fetch(replicas.root, "q") == [first, first + 4]
@@ -49,7 +49,7 @@ def test_the_first_messages_of_a_frame_are_stored_as_far_as_all_queues_of_their_
     messages = [("k", b"1"), ("other", b"x"), ("k", b"22"), ("k", b"33"), ("k", b"44"), ("other", b"x"), ("k", b"5")]
     reply = send(replicas, 1, *messages)
     assert isinstance(reply, PartlyEnqueued)
-    assert reply.keys == (KeyRefused(0, Refused(Reason.QUEUE_FULL, "narrow", (3, 3, 1)), stored=3),)
+    assert reply.keys == (KeyRejected(0, Rejected(Reason.QUEUE_FULL, "narrow", (3, 3, 1)), stored=3),)
     first = reply.index * limits.BATCH_MESSAGES_MAX
     assert replicas.fetch(replicas.root, "wide") == [first, first + 2, first + 3]
     assert replicas.fetch(replicas.root, "narrow") == [first, first + 2, first + 3]
@@ -61,7 +61,7 @@ def test_messages_of_different_sizes_are_stored_as_far_as_there_is_room_for_thei
     replicas.declare("small", max_bytes=10)
     reply = send(replicas, 1, *(("small", b"x" * size) for size in (3, 1, 4, 2, 5)))
     assert isinstance(reply, PartlyEnqueued)
-    assert reply.keys == (KeyRefused(0, Refused(Reason.QUEUE_BYTES_FULL, "small", (10, 10, 5)), stored=4),)
+    assert reply.keys == (KeyRejected(0, Rejected(Reason.QUEUE_BYTES_FULL, "small", (10, 10, 5)), stored=4),)
     reader = replicas.session("reader")
     some = replicas.fetch(reader, "small", answer_bytes=60)  # two messages, with what surrounds them
     assert len(some) == 2
@@ -80,7 +80,7 @@ def test_a_frame_that_is_sent_again_is_stored_once_and_gets_the_same_refusals(re
 
 def test_a_frame_does_not_overtake_one_that_is_missing(replicas: Replicas) -> None:
     send(replicas, 1, ("q", b"1"))
-    assert send(replicas, 3, ("q", b"3")) == Refused(Reason.FRAME_MISSING, values=(1, 2))
+    assert send(replicas, 3, ("q", b"3")) == Rejected(Reason.FRAME_MISSING, values=(1, 2))
     assert isinstance(send(replicas, 2, ("q", b"2")), Enqueued)
     assert isinstance(send(replicas, 3, ("q", b"3")), Enqueued)
     assert replicas.counts("q") == (3, 0, 0)

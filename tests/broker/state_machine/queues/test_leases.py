@@ -6,8 +6,8 @@ The property test meets these rules, too, but not an hour of renewals, and a fai
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Checkout, DeleteQueue, Return
-from sybline.state_machine.replies import CheckedOut, Delivery, Done, Reason, Settled
+from sybline.state_machine.commands import Checkout, DeleteQueue, Nack
+from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason
 from tests.support.replicas import LEASE_MS, Replicas, failures_of, ranges_of
 
 
@@ -49,7 +49,7 @@ def test_messages_that_never_reached_the_session_are_ready_again_at_once_and_hav
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", sent[:1])
-    undelivered = Return(replicas.root, "q", ranges_of(sent), undelivered=True)
+    undelivered = Nack(replicas.root, "q", ranges_of(sent), undelivered=True)
     assert replicas.apply(undelivered) == Done()
     assert replicas.apply(undelivered) == Done(changed=False)
     assert deliveries(replicas) == (Delivery(sent[1], 2, 4, 0, 2),)
@@ -67,7 +67,7 @@ def test_a_repeated_fetch_brings_the_same_first_and_is_no_further_lease(version:
     assert deliveries(replicas, repeated=repeated) == (Delivery(first, 2, 4, 0, 1), Delivery(third, 1, 4, 0, 1))
     replicas.tick(LEASE_MS - 1)
     assert replicas.counts("q") == (0, 3, 0), "renewed"
-    assert replicas.settle(replicas.root, "q", [second]) == Settled(1)
+    assert replicas.settle(replicas.root, "q", [second]) == AckResult(1)
 
 
 def test_a_fetch_renews_no_more_than_it_returns(replicas: Replicas) -> None:
@@ -119,7 +119,7 @@ def test_the_former_holder_may_still_ack_until_somebody_else_has_the_message(rep
     replicas.fetch(replicas.root, "q")
     replicas.tick(LEASE_MS)
     assert failures_of(replicas.settle(other, "q", [late])) == {late: Reason.MESSAGE_NOT_FOUND}
-    assert replicas.settle(replicas.root, "q", [late]) == Settled(1)
+    assert replicas.settle(replicas.root, "q", [late]) == AckResult(1)
     assert replicas.fetch(other, "q") == [lost]
     assert failures_of(replicas.settle(replicas.root, "q", [lost])) == {lost: Reason.LEASE_LOST}
 
@@ -128,7 +128,7 @@ def test_a_nack_after_the_expiry_counts_no_second_time(replicas: Replicas) -> No
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.tick(LEASE_MS)
-    assert replicas.give_back(replicas.root, "q", [sent]) == Settled(1)
+    assert replicas.give_back(replicas.root, "q", [sent]) == AckResult(1)
     assert deliveries(replicas) == (Delivery(sent, 1, 4, 1, 2),)
 
 
@@ -193,7 +193,7 @@ def test_an_ack_after_a_nack_is_no_repeat_of_it(replicas: Replicas) -> None:
     replicas.give_back(replicas.root, "q", [sent])
     reply = replicas.settle(replicas.root, "q", [sent])
     assert failures_of(reply) == {sent: Reason.MESSAGE_NOT_FOUND}
-    assert replicas.give_back(replicas.root, "q", [sent]) == Settled(1)
+    assert replicas.give_back(replicas.root, "q", [sent]) == AckResult(1)
     assert replicas.fetch(replicas.root, "q") == [sent]
 
 
@@ -204,15 +204,15 @@ def test_a_nack_after_an_ack_is_no_repeat_of_it(replicas: Replicas) -> None:
     replicas.settle(replicas.root, "q", [sent])
     reply = replicas.give_back(replicas.root, "q", [sent])
     assert failures_of(reply) == {sent: Reason.MESSAGE_NOT_FOUND}
-    assert replicas.settle(replicas.root, "q", [sent]) == Settled(1)
+    assert replicas.settle(replicas.root, "q", [sent]) == AckResult(1)
 
 
 def test_a_message_that_is_leased_again_is_answered_anew(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     for attempt in range(3):
         assert deliveries(replicas) == (Delivery(sent[0], 1, 4, attempt, attempt + 1),)
-        assert replicas.give_back(replicas.root, "q", sent) == Settled(1)
-        assert replicas.give_back(replicas.root, "q", sent) == Settled(1)
+        assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
+        assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
 
 
 def test_what_was_answered_in_a_queue_says_nothing_about_a_new_one_of_its_name(replicas: Replicas) -> None:
@@ -241,9 +241,9 @@ def test_of_a_batch_everything_that_may_be_settled_is_whatever_else_it_names(rep
         sent[8]: Reason.MESSAGE_NOT_FOUND,
         sent[9]: Reason.MESSAGE_NOT_FOUND,
     }
-    assert isinstance(reply, Settled)
+    assert isinstance(reply, AckResult)
     assert reply.settled == 5, "four that it held and one that it settled before"
     assert replicas.counts("q") == (3, 2, 0)
     assert replicas.stats("q").counters.settled == 5
     assert replicas.fetch(replicas.root, "q") == [sent[3], *sent[8:]]
-    assert replicas.settle(other, "q", sent[6:8]) == Settled(2)
+    assert replicas.settle(other, "q", sent[6:8]) == AckResult(2)

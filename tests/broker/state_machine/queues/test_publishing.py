@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Bind, DeleteQueue, EnqueueRun, SetQueueAccess
-from sybline.state_machine.replies import Enqueued, Reason, Refused
+from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.replicas import Replicas, batch, reason_of
 
 
@@ -40,7 +40,7 @@ def test_a_queue_full_by_bytes_refuses_and_a_fan_out_with_it_stores_nothing(repl
     replicas.apply(Bind(replicas.root, "q", "k"))
     assert replicas.publish("k", body=b"x" * 6)
     reply = replicas.apply(batch(replicas.root, ("k", b"x" * 5)))
-    assert reply == Refused(Reason.QUEUE_BYTES_FULL, "small", (10, 6, 5))
+    assert reply == Rejected(Reason.QUEUE_BYTES_FULL, "small", (10, 6, 5))
     assert replicas.counts("q") == replicas.counts("small") == (1, 0, 0)
     assert replicas.stats("small").counters.refused == {"queue_bytes_full": 1}
 
@@ -49,9 +49,9 @@ def test_a_batch_counts_whole_however_its_messages_differ(replicas: Replicas) ->
     replicas.declare("small", size=3, max_bytes=9)
     mixed = (("small", b"1"), ("small", b"22"), ("small", b"1"))
     replicas.publish("small")
-    assert replicas.apply(batch(replicas.root, *mixed)) == Refused(Reason.QUEUE_FULL, "small", (3, 1, 3))
+    assert replicas.apply(batch(replicas.root, *mixed)) == Rejected(Reason.QUEUE_FULL, "small", (3, 1, 3))
     heavy = (("small", b"1" * 5), ("small", b"1"))
-    assert replicas.apply(batch(replicas.root, *heavy)) == Refused(Reason.QUEUE_BYTES_FULL, "small", (9, 4, 6))
+    assert replicas.apply(batch(replicas.root, *heavy)) == Rejected(Reason.QUEUE_BYTES_FULL, "small", (9, 4, 6))
 
 
 def test_a_batch_that_would_hold_up_every_member_is_refused(
@@ -61,7 +61,7 @@ def test_a_batch_that_would_hold_up_every_member_is_refused(
     for name in ("a", "b", "c"):
         replicas.declare(name, key="k")
     mixed = [("k", b"x" * size) for size in (1, 2, 1)]
-    assert replicas.apply(batch(replicas.root, *mixed)) == Refused(Reason.BATCH_TOO_MIXED, values=(9, 6))
+    assert replicas.apply(batch(replicas.root, *mixed)) == Rejected(Reason.BATCH_TOO_MIXED, values=(9, 6))
     assert replicas.counts("a") == (0, 0, 0)
     replicas.apply(batch(replicas.root, *mixed[:2]))
     replicas.apply(batch(replicas.root, *[("k", b"of one size")] * 100))
@@ -84,7 +84,7 @@ def test_runs_that_do_not_describe_the_bodies_are_a_bug_and_no_messages(replicas
     good = batch(replicas.root, ("q", b"four"))
     for runs in ((EnqueueRun(0, 1, 5),), (EnqueueRun(0, 2, 4),), (EnqueueRun(1, 1, 4),), (EnqueueRun(0, -1, -4),), ()):
         bad = type(good)(good.caller, good.routing_keys, runs, good.bodies, True)
-        assert replicas.apply(bad) == Refused(Reason.INTERNAL, "ValueError")
+        assert replicas.apply(bad) == Rejected(Reason.INTERNAL, "ValueError")
     assert replicas.counts("q") == (0, 0, 0)
 
 
@@ -114,7 +114,7 @@ def test_a_repeat_is_ok_when_the_queue_is_full_or_gone_with_its_key(replicas: Re
 def test_a_key_with_other_content_is_refused_and_keeps_what_it_stands_for(replicas: Replicas) -> None:
     publish(replicas)
     other = batch(replicas.root, ("q", b"other"), key="once")
-    assert replicas.apply(other) == Refused(Reason.IDEMPOTENCY_CONFLICT, "once")
+    assert replicas.apply(other) == Rejected(Reason.IDEMPOTENCY_CONFLICT, "once")
     assert publish(replicas)
 
 
@@ -145,7 +145,7 @@ def test_above_the_limit_new_keys_are_refused_and_old_ones_hold(
     publish(replicas, key="a")
     publish(replicas, key="b")
     third = batch(replicas.root, ("q", b"x"), key="c")
-    assert replicas.apply(third) == Refused(Reason.LIMIT, "idempotency keys", (2,))
+    assert replicas.apply(third) == Rejected(Reason.LIMIT, "idempotency keys", (2,))
     assert publish(replicas, key="a")
     assert replicas.publish("q"), "without a key"
     replicas.tick(limits.IDEMPOTENCY_WINDOW_MS)

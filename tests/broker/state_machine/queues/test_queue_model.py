@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Purge, Redrive, Unbind
 from sybline.state_machine.queues.peeking import READY
-from sybline.state_machine.replies import AnyReply, Enqueued, Moved, Refused, Settled
+from sybline.state_machine.replies import AckResult, AnyReply, Enqueued, Moved, Rejected
 from tests.support.queue_model import Answered, Model
 from tests.support.replicas import Replicas, batch, failures_of, frame, ranges_of
 
@@ -52,22 +52,22 @@ class QueuesAgainstModel(RuleBasedStateMachine):
         command = DeclareQueue(self.replicas.root, name, key, size, retry_limit, dlq)
         reply = self.replicas.apply(command)
         held = self.model.declare(name, key, size, retry_limit, dlq=dlq)
-        assert held is not isinstance(reply, Refused)
+        assert held is not isinstance(reply, Rejected)
 
     @rule(name=ANY_QUEUE)
     def delete(self, name: str) -> None:
         reply = self.replicas.apply(DeleteQueue(self.replicas.root, name))
-        assert self.model.delete(name) is not isinstance(reply, Refused)
+        assert self.model.delete(name) is not isinstance(reply, Rejected)
 
     @rule(name=ANY_QUEUE, key=KEYS)
     def bind(self, name: str, key: str) -> None:
         reply = self.replicas.apply(Bind(self.replicas.root, name, key))
-        assert self.model.bind(name, key) is not isinstance(reply, Refused)
+        assert self.model.bind(name, key) is not isinstance(reply, Rejected)
 
     @rule(name=ANY_QUEUE, key=KEYS)
     def unbind(self, name: str, key: str) -> None:
         reply = self.replicas.apply(Unbind(self.replicas.root, name, key))
-        assert self.model.unbind(name, key) is not isinstance(reply, Refused)
+        assert self.model.unbind(name, key) is not isinstance(reply, Rejected)
 
     # --- messages ---
     @rule(messages=st.lists(st.tuples(KEYS, st.integers(0, 2)), min_size=1, max_size=7), by_stream=st.booleans())
@@ -152,7 +152,7 @@ class QueuesAgainstModel(RuleBasedStateMachine):
         name = self._queue(data)
         reply = self.replicas.apply(Redrive(self.replicas.root, name, amount, to))
         moved = self.model.redrive(name, amount, to)
-        assert isinstance(reply, Refused) if moved is None else reply == Moved(moved)
+        assert isinstance(reply, Rejected) if moved is None else reply == Moved(moved)
 
     @precondition(lambda self: self.version > 1 and self.model.queues)
     @rule(data=st.data())
@@ -167,7 +167,7 @@ class QueuesAgainstModel(RuleBasedStateMachine):
         name, ids = self._queue(data), self._ids(data)
         reply = self.replicas.apply(Redrive(self.replicas.root, name, len(ids), to, ranges_of(ids)))
         moved = self.model.redrive_some(name, ids, to)
-        assert isinstance(reply, Refused) if moved is None else reply == Moved(moved)
+        assert isinstance(reply, Rejected) if moved is None else reply == Moved(moved)
 
     # --- comparison ---
     @invariant()
@@ -219,7 +219,7 @@ class QueuesAgainstModel(RuleBasedStateMachine):
         return some
 
     def _compare(self, reply: AnyReply, answered: Answered) -> None:
-        assert isinstance(reply, Settled)
+        assert isinstance(reply, AckResult)
         failed = failures_of(reply)
         # A range that was joined or refreshed is remembered a little longer than its oldest id needs.
         kept_longer = answered.failed.keys() - failed.keys()

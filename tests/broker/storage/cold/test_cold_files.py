@@ -79,7 +79,7 @@ def settled_down(broker: LoneBroker) -> None:
 
 
 @pytest.mark.parametrize("compress", [False, True], ids=["plain", "compressed"])
-def test_reg_r8_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stuck_message(compress: bool) -> None:
+def test_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stuck_message(compress: bool) -> None:
     options = JournalOptions(
         segment_bytes=4096, recent_bytes=0, margin_entries=4, margin_bytes=4096, compress_cold=compress
     )
@@ -103,7 +103,7 @@ def test_reg_r8_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stu
     require_bodies(broker, stuck)
 
 
-def test_reg_r8_a_short_queue_leaves_no_cold_files_behind() -> None:
+def test_a_short_queue_leaves_no_cold_files_behind() -> None:
     broker = broker_on()
     for number in range(150):
         broker.publish(*[body_of(number)] * 20)

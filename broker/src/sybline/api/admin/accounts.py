@@ -3,23 +3,23 @@
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.admin.paging import cut_page
-from sybline.api.audit import note_password_hashes
+from sybline.api.admin.paging import paginate_names
+from sybline.api.audit import audit_password_hashes
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import read_session_id
-from sybline.api.error_texts import Word, build_text, no_session, refuse
+from sybline.api.error_mapping import rejection_error, unknown_user_named
+from sybline.api.errors import Word, build_text, call_error, no_session
 from sybline.api.gate import Gate, require_token
-from sybline.api.refusals import refusal, unknown_user_named
 from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
 from sybline.state_machine.accounts.listing import ListedSession
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteRole, EndSessions, Permission, RenewSession, ReplaceRole
-from sybline.state_machine.replies import Moved, Reason, Refused, SessionOpened
+from sybline.state_machine.replies import Moved, Reason, Rejected, SessionOpened
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import mq_pb2
 
@@ -29,7 +29,7 @@ _ACTIONS: Final = {action.value: action for action in Action}
 class AccountAdministration:
     """The methods of the service."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, accounts: AccountMethods) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, accounts: AccountMethods) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._token_ms = parts.settings.token_ms
@@ -57,10 +57,10 @@ class AccountAdministration:
 
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
         """Extend the call's token to the lifetime of a new one (S-12)."""
-        if self._stored is not None and is_outside(call.caller.consumer):
+        if self._stored is not None and is_external(call.caller.consumer):
             until_ms = await self._stored.renew(require_token(call), self._token_ms())
             return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(until_ms)).SerializeToString()
-        reply = await self._gate.carry_out(call, RenewSession(call.caller, require_token(call), self._token_ms()))
+        reply = await self._gate.execute(call, RenewSession(call.caller, require_token(call), self._token_ms()))
         assert isinstance(reply, SessionOpened)
         return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(reply.expires_ms)).SerializeToString()
 
@@ -95,16 +95,16 @@ class AccountAdministration:
         await self._admit_listing(call)
         if request.password_hashes and ROOT not in (self._machine().roles_of(call.caller.user) or ()):
             text = "password hashes are only for users with the role ROOT"
-            raise refuse("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
+            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
         users = {user.name: user for user in self._machine().users() if user.name.startswith(request.prefix)}
-        page, following = cut_page(sorted(users), request.page_size, request.page_token)
+        page, following = paginate_names(sorted(users), request.page_size, request.page_token)
         shown = [pb.User(name=name, roles=users[name].roles, sessions=users[name].sessions) for name in page]
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
                 assert credential is not None, "no command was applied since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
-            note_password_hashes(call, page)
+            audit_password_hashes(call, page)
         may_create = self._machine().permits(call.caller.user, Action.CREATE_USER)
         return pb.ListUsersResponse(
             users=shown,
@@ -125,7 +125,7 @@ class AccountAdministration:
             known = self._machine().role_names()
             for role in request.roles:
                 if role not in known:
-                    raise refusal(Refused(Reason.ROLE_NOT_FOUND, role))
+                    raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
         if not request.password_hash:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
             await self._accounts.create_user(call, user)
@@ -158,7 +158,7 @@ class AccountAdministration:
         """Return a page of the roles."""
         await self._admit_listing(call)
         roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
-        page, following = cut_page(sorted(roles), request.page_size, request.page_token)
+        page, following = paginate_names(sorted(roles), request.page_size, request.page_token)
         shown = (
             pb.Role(
                 name=name,
@@ -180,14 +180,14 @@ class AccountAdministration:
         except BadRoleDocument as error:
             raise invalid("rights", error.template, *error.values) from error
         await self._gate.admit(call, Action.CREATE_ROLE)
-        await self._gate.carry_out(call, ReplaceRole(call.caller, document.name, raw, document.permissions))
+        await self._gate.execute(call, ReplaceRole(call.caller, document.name, raw, document.permissions))
         return b""
 
     async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> bytes:
         """Delete a role that no user has."""
         check_role_name(request.name, field="name")
         await self._gate.admit(call, Action.DELETE_ROLE)
-        await self._gate.carry_out(call, DeleteRole(call.caller, request.name))
+        await self._gate.execute(call, DeleteRole(call.caller, request.name))
         return b""
 
     # --- sessions ---
@@ -195,7 +195,7 @@ class AccountAdministration:
         """Return a page of the sessions, sorted by user."""
         await self._admit_about(call, request.username, Action.LIST_ACCOUNTS)
         found = {_session_key(each): each for each in self._machine().sessions(request.username)}
-        page, following = cut_page(sorted(found), request.page_size, request.page_token)
+        page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         shown = (self._show_session(found[key]) for key in page)
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
@@ -207,10 +207,10 @@ class AccountAdministration:
             await self._gate.catch_up(call)
             user = user or next((each.user for each in self._machine().sessions() if each.consumer == consumer), "")
             if not user:
-                raise refuse("NOT_FOUND", "there is no session {}", request.id, reason="SESSION_NOT_FOUND")
+                raise call_error("NOT_FOUND", "there is no session {}", request.id, reason="SESSION_NOT_FOUND")
         check_user_name(user)
         await self._admit_about(call, user, Action.DELETE_USER)
-        reply = await self._gate.carry_out(call, EndSessions(call.caller, user, consumer))
+        reply = await self._gate.execute(call, EndSessions(call.caller, user, consumer))
         assert isinstance(reply, Moved)
         return pb.EndSessionsResponse(ended=reply.count).SerializeToString()
 

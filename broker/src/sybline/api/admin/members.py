@@ -15,10 +15,9 @@ from sybline.api.admin.validation import (
     check_version,
 )
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
-from sybline.api.gate import Gate
-from sybline.api.refusals import (
+from sybline.api.error_mapping import (
     change_error,
     foreign_member,
     not_a_voter,
@@ -27,10 +26,11 @@ from sybline.api.refusals import (
     unknown_member,
     unreachable,
 )
+from sybline.api.gate import Gate
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import (
     AddLearner,
-    ChangeRefused,
+    ChangeRejected,
     MemberChange,
     Promote,
     Remove,
@@ -39,7 +39,7 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.calls.stop_verdict import may_stop
 from sybline.replication.interface import MemberIdentity, Membership
-from sybline.replication.pressure import Shortage
+from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.actions import Action
 from sybline.v1 import admin_pb2 as admin
 
@@ -47,10 +47,10 @@ from sybline.v1 import admin_pb2 as admin
 class Members:
     """The membership methods."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, credentials: Credentials) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
         self._log = parts.log
         self._cluster_id = parts.cluster_id
-        self._facts = parts.member_facts
+        self._facts = parts.member_health_info
         self._heard_s = parts.election_s
         self._gate = gate
         self._credentials = credentials
@@ -236,13 +236,13 @@ class Members:
             after = await self._log.change_members(
                 change, expected_version=expected_version, force=force, deadline_s=call.remaining_s()
             )
-        except ChangeRefused as error:
+        except ChangeRejected as error:
             member = 0 if isinstance(change, TakeMessages) else change.id
             raise change_error(error, member) from error
         return show_configuration(after)
 
 
-def _describe_alarm(shortage: Shortage | None) -> str:
+def _describe_alarm(shortage: ResourceAlarm | None) -> str:
     if shortage is None:
         return ""
     return f"{shortage.resource.value} is almost full on member {shortage.member}"

@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from sybline import limits
 from sybline.api.bodies import BodyReader
 from sybline.api.call import IDEMPOTENCY_KEY, Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import read_session_id
 from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.error_mapping import queue_not_found, rejection_error
 from sybline.api.gate import Gate
-from sybline.api.refusals import queue_not_found, refusal
 from sybline.api.validation import check_idempotency_key, check_queue_name, invalid
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.queues.peeking import DELAYED, LEASED, PARKED, READY, Peeked
-from sybline.state_machine.replies import Delivery, Moved, Refused
+from sybline.state_machine.replies import Delivery, Moved, Rejected
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2
 
@@ -40,7 +40,7 @@ _SCANNED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the even
 class MessageAdministration:
     """The methods about messages."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._clock = parts.clock
@@ -115,7 +115,7 @@ class MessageAdministration:
         if request.all == bool(positions):
             raise invalid("ids", "name the messages to delete in ids, or set all: one of both")
         await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
-        reply = await self._gate.carry_out(call, Purge(call.caller, request.name, request.leased, positions))
+        reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)
         return pb.PurgeQueueResponse(purged=reply.count).SerializeToString()
 
@@ -146,8 +146,8 @@ class MessageAdministration:
         """Move `count` messages, or all if it is 0, using `command` as a template. Return the number moved."""
         await self._gate.catch_up(call)
         before = self._machine().moved_before(command)
-        if isinstance(before, Refused):
-            raise refusal(before)
+        if isinstance(before, Rejected):
+            raise rejection_error(before)
         there = before.count + (self._machine().ready_messages(command.queue) or 0)
         wanted, moved, after = min(count or there, there), before.count, 0
         ends_s = call.remaining_s() / 2
@@ -168,7 +168,7 @@ class MessageAdministration:
     async def _redrive(self, call: Call, command: Redrive, moved: int, wanted: int) -> int:
         """Move messages until the total, now `moved`, reaches `wanted`. Return the new total."""
         uncounted = 0 if command.idempotency_key else moved  # With a key, the state machine keeps the total.
-        reply = await self._gate.carry_out(call, replace(command, amount=wanted - uncounted))
+        reply = await self._gate.execute(call, replace(command, amount=wanted - uncounted))
         assert isinstance(reply, Moved)
         return uncounted + reply.count
 

@@ -10,7 +10,7 @@ _PAGE_SIZE: Final = 100
 _PAGE_SIZE_MAX: Final = 1_000
 
 
-def cut_page(names: Sequence[str], page_size: int, page_token: str) -> tuple[Sequence[str], str]:
+def paginate_names(names: Sequence[str], page_size: int, page_token: str) -> tuple[Sequence[str], str]:
     """Return the names of one page, and the next page token or "" on the last page.
 
     Raises:

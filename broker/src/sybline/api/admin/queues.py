@@ -3,13 +3,13 @@
 from collections.abc import Iterable
 from typing import Final, Literal
 
-from sybline.api.admin.paging import cut_page
+from sybline.api.admin.paging import paginate_names
 from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.declarations import read_options, resolve_limits
+from sybline.api.error_mapping import forbidden, queue_not_found
 from sybline.api.gate import Gate
-from sybline.api.refusals import forbidden, queue_not_found
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.queue_options import FIELDS, QueueOptions
 from sybline.state_machine.access import ROLE_PREFIX
@@ -26,7 +26,7 @@ _SEES_ONE: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, 
 class QueueAdministration:
     """The handlers of the methods that manage queues."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, consumers: ConsumerDirectory) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, consumers: ConsumerDirectory) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._settings = parts.settings
@@ -41,7 +41,7 @@ class QueueAdministration:
         names = machine.queue_names(request.prefix)
         if not _sees_all(machine, user):
             names = [name for name in names if _sees(machine, user, name)]
-        page, following = cut_page(names, request.page_size, request.page_token)
+        page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
             queues=map(self._describe_queue, page), next_page_token=following, total=len(names)
         ).SerializeToString()
@@ -84,9 +84,9 @@ class QueueAdministration:
         await self._gate.catch_up(call)
         limits = resolve_limits(requested, self._machine().queue(request.name), self._settings.queue_defaults())
         command = DeclareQueue(call.caller, request.name, keys[0], dead_letter=request.dead_letters, **limits)
-        await self._gate.carry_out(call, command)
+        await self._gate.execute(call, command)
         for key in keys[1:]:
-            await self._gate.carry_out(call, Bind(call.caller, request.name, key))
+            await self._gate.execute(call, Bind(call.caller, request.name, key))
         return pb.CreateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
@@ -95,28 +95,28 @@ class QueueAdministration:
         _check_given(request, "limits")
         options = _read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE)
-        await self._gate.carry_out(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
+        await self._gate.execute(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
         return pb.UpdateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
         check_queue_name(request.name, field="name")
         await self._gate.admit(call, Action.DELETE_QUEUE)
-        await self._gate.carry_out(call, DeleteQueue(call.caller, request.name))
+        await self._gate.execute(call, DeleteQueue(call.caller, request.name))
         return b""
 
     async def bind_queue(self, call: Call, request: pb.BindQueueRequest) -> bytes:
         """Bind a queue to a routing key (R-3)."""
         _check_binding(request)
         await self._gate.admit(call, Action.ADD_ROUTING_KEY)
-        await self._gate.carry_out(call, Bind(call.caller, request.name, request.routing_key))
+        await self._gate.execute(call, Bind(call.caller, request.name, request.routing_key))
         return b""
 
     async def unbind_queue(self, call: Call, request: pb.UnbindQueueRequest) -> bytes:
         """Unbind a queue from a routing key (R-4)."""
         _check_binding(request)
         await self._gate.admit(call, Action.DELETE_ROUTING_KEY)
-        await self._gate.carry_out(call, Unbind(call.caller, request.name, request.routing_key))
+        await self._gate.execute(call, Unbind(call.caller, request.name, request.routing_key))
         return b""
 
     async def set_queue_access(self, call: Call, request: pb.SetQueueAccessRequest) -> bytes:
@@ -128,7 +128,7 @@ class QueueAdministration:
         await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
         await self._gate.catch_up(call)
         self._check_known(request.name, (*producers, *consumers))
-        await self._gate.carry_out(call, SetQueueAccess(call.caller, request.name, producers, consumers))
+        await self._gate.execute(call, SetQueueAccess(call.caller, request.name, producers, consumers))
         return b""
 
     def _check_known(self, queue: str, entries: Iterable[str]) -> None:

@@ -11,9 +11,9 @@ from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.settings import SettingsAdministration
 from sybline.api.bodies import BodyReader
 from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
-from sybline.api.dispatch import Edge, Method, Service
+from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.gate import Gate
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline.v1 import admin_pb2 as admin
@@ -24,7 +24,11 @@ ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 
 def build_admin_services(
-    parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, consumers: ConsumerDirectory | None = None
+    parts: ApiContext,
+    gate: Gate,
+    dispatcher: Dispatcher,
+    bodies: BodyReader,
+    consumers: ConsumerDirectory | None = None,
 ) -> tuple[Service, ...]:
     """Return the three services. `consumers` may be None if no other service runs, so that nothing consumes."""
     consumers = consumers or ConsumerDirectory(parts)
@@ -33,9 +37,9 @@ def build_admin_services(
     settings = SettingsAdministration(parts, gate)
     queues = _queue_methods(QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies))
     return (
-        Service(ADMIN_SERVICE_NAME, edge, _member_methods(Members(parts, gate, credentials), settings, accounts)),
-        Service(QUEUES_SERVICE_NAME, edge, queues),
-        Service(ACCOUNTS_SERVICE_NAME, edge, _account_methods(AccountAdministration(parts, gate, accounts))),
+        Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),
+        Service(QUEUES_SERVICE_NAME, dispatcher, queues),
+        Service(ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts))),
     )
 
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from sybline.api.call import Call
-from sybline.api.context import ApiParts, CommonSetting, SettingSource, WrongSetting
-from sybline.api.error_texts import Word
+from sybline.api.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
+from sybline.api.errors import Word
 from sybline.api.gate import Gate
 from sybline.api.validation import invalid
 from sybline.state_machine.actions import Action
@@ -18,7 +18,7 @@ _SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for s
 class SettingsAdministration:
     """ListSettings and UpdateSettings."""
 
-    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
         self._machine = parts.machine
         self._settings = parts.settings
         self._gate = gate
@@ -38,7 +38,7 @@ class SettingsAdministration:
         values = [(name, self._check_value(name, text)) for name, text in sorted(request.values.items())]
         await self._gate.admit(call, Action.MANAGE_CLUSTER)
         reset = tuple(dict.fromkeys(request.reset))
-        await self._gate.carry_out(call, ChooseSettings(call.caller, tuple(values), reset))
+        await self._gate.execute(call, ChooseSettings(call.caller, tuple(values), reset))
         return admin.UpdateSettingsResponse(settings=map(_show, self._settings.listed())).SerializeToString()
 
     def _check_names(self, names: Iterable[str], *, field: str) -> None:
@@ -50,7 +50,7 @@ class SettingsAdministration:
     def _check_value(self, name: str, text: str) -> str:
         try:
             return self._settings.checked(name, text)
-        except WrongSetting as error:
+        except InvalidSetting as error:
             raise invalid("values", "{}", Word(error)) from error
 
 

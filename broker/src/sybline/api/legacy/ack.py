@@ -3,23 +3,23 @@
 from collections.abc import Sequence
 
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds, RequestedIds, id_text
 from sybline.api.dispatch import OK_STATUS
+from sybline.api.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
 from sybline.api.gate import Gate
 from sybline.api.polls import is_yes, poll_query_note
-from sybline.api.refusals import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
 from sybline.api.validation import check_ack, check_ids
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Return, Settle
-from sybline.state_machine.replies import AnyReply, Settled, SettleFailure
+from sybline.state_machine.commands import Ack, Nack
+from sybline.state_machine.replies import AckFailure, AckResult, AnyReply
 from sybline.v1 import mq_pb2
 
 
 class AckMethods:
     """The ack and nack methods."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, ids: MessageIds) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, ids: MessageIds) -> None:
         self._log = parts.log
         self._polls = parts.polls
         self._gate = gate
@@ -48,14 +48,14 @@ class AckMethods:
     async def _ack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
-        reply = await self._gate.carry_out(call, Settle(call.caller, queue, named.ranges, is_batch))
+        reply = await self._gate.execute(call, Ack(call.caller, queue, named.ranges, is_batch))
         return _build_response(reply, named, is_batch=is_batch)
 
     async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         others_poll = await self._others_poll(call, queue)
-        reply = await self._gate.carry_out(call, Return(call.caller, queue, named.ranges, is_batch, others_poll))
+        reply = await self._gate.execute(call, Nack(call.caller, queue, named.ranges, is_batch, others_poll))
         return _build_response(reply, named, is_batch=is_batch)
 
     async def _others_poll(self, call: Call, queue: str) -> bool:
@@ -67,7 +67,7 @@ class AckMethods:
 
 
 def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> bytes:
-    assert isinstance(reply, Settled)
+    assert isinstance(reply, AckResult)
     if not reply.failed:
         return OK_STATUS
     first = _first_ids(reply.failed, named)
@@ -76,7 +76,7 @@ def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> 
     raise ack_error(reply.failed[0].reason, first[0])
 
 
-def _first_ids(failed: Sequence[SettleFailure], named: RequestedIds) -> list[str]:
+def _first_ids(failed: Sequence[AckFailure], named: RequestedIds) -> list[str]:
     """Return the first few ids that failed."""
     ids: list[str] = []
     for failure in failed:

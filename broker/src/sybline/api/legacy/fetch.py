@@ -12,18 +12,18 @@ from functools import partial
 from sybline import limits
 from sybline.api.bodies import BodyReader
 from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import forbidden, queue_not_found, rejection_error
 from sybline.api.gate import Gate
 from sybline.api.legacy.slow_readers import LargeResponses
 from sybline.api.polls import PollReports, poll_note
-from sybline.api.refusals import forbidden, queue_not_found, refusal
 from sybline.api.validation import check_fetch, read_flag, read_wait_ms
 from sybline.api.waiters import LongCalls
 from sybline.errors import NotApplied, SyblineError
 from sybline.replication.interface import Add
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Checkout, PositionRange, Return
-from sybline.state_machine.replies import AnyReply, CheckedOut, Refused
+from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange
+from sybline.state_machine.replies import AnyReply, CheckedOut, Rejected
 from sybline.state_machine.sizes import average_size
 from sybline.v1 import mq_pb2
 
@@ -53,7 +53,7 @@ class _EarlyFetch:
 class FetchMethod:
     """The method GetMessages, for consumers that poll."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader, long_calls: LongCalls) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader, long_calls: LongCalls) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._polls = parts.polls
@@ -142,7 +142,7 @@ class FetchMethod:
         command = Checkout(
             caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms(), is_repeated and knows_repeated
         )
-        leasing = asyncio.create_task(self._gate.carry_out(call, command))
+        leasing = asyncio.create_task(self._gate.execute(call, command))
         return await self._deliver_lease(call, queue, leasing, is_repeated=is_repeated)
 
     async def _deliver_lease(
@@ -151,8 +151,8 @@ class FetchMethod:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""
         try:
             reply = await asyncio.shield(leasing)
-            if isinstance(reply, Refused):
-                raise refusal(reply)
+            if isinstance(reply, Rejected):
+                raise rejection_error(reply)
             assert isinstance(reply, CheckedOut)
             response = await self._encode_response(call, reply)
         except (asyncio.CancelledError, SyblineError):
@@ -175,15 +175,15 @@ class FetchMethod:
         reply = leasing.result()
         if not isinstance(reply, CheckedOut) or not reply.deliveries:
             return
-        if self._machine().version < Return.fields_since["undelivered"]:
+        if self._machine().version < Nack.fields_since["undelivered"]:
             return  # The session's next fetch returns the messages.
         ranges = sorted((each.position, each.count) for each in reply.deliveries)
-        command = Return(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
+        command = Nack(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
         task = asyncio.create_task(self._propose(command))
         self._requeue_tasks.add(task)
         task.add_done_callback(self._requeue_tasks.discard)
 
-    async def _propose(self, command: Return) -> None:
+    async def _propose(self, command: Nack) -> None:
         with suppress(SyblineError):
             await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 

@@ -13,7 +13,7 @@ import contextlib
 
 from sybline import limits
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.dispatch import FALSE_STATUS, OK_STATUS
 from sybline.errors import SyblineError
 from sybline.v1 import mq_pb2
@@ -22,7 +22,7 @@ from sybline.v1 import mq_pb2
 class LeaderMethod:
     """The method IsLeaderNode."""
 
-    def __init__(self, parts: ApiParts) -> None:
+    def __init__(self, parts: ApiContext) -> None:
         self._log = parts.log
         self._has_shared_address = parts.has_shared_address
 

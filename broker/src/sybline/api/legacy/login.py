@@ -2,17 +2,17 @@
 
 from sybline import limits
 from sybline.api.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import OK_STATUS
+from sybline.api.error_mapping import invalid_login, rejection_error
 from sybline.api.gate import Gate, require_token
-from sybline.api.refusals import invalid_login, refusal
 from sybline.api.validation import check_credentials, read_flag
 from sybline.auth.tokens import hash_token, new_consumer, new_token
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
 from sybline.state_machine.read import Credential
-from sybline.state_machine.replies import Reason, Refused
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.util.text import trim
 from sybline.v1 import mq_pb2
 
@@ -22,7 +22,7 @@ _NO_TOKEN = b""
 class SessionMethods:
     """The methods Login and LogOut."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, credentials: Credentials) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
         self._gate = gate
         self._credentials = credentials
         self._token_ms = parts.settings.token_ms
@@ -50,13 +50,13 @@ class SessionMethods:
     async def log_out(self, call: Call, _: mq_pb2.LogOutRequest) -> bytes:
         """Revoke the session, and requeue its messages without counting a failed attempt (S-5)."""
         token_hash = require_token(call)
-        if self._stored is None or not is_outside(call.caller.consumer):
-            await self._gate.carry_out(call, CloseSession(call.caller))
+        if self._stored is None or not is_external(call.caller.consumer):
+            await self._gate.execute(call, CloseSession(call.caller))
             return OK_STATUS
         tokens, last_ms = await self._stored.tokens_of_session(token_hash)
         # A concurrent login may still add a token.
         tokens_ms = max(last_ms - self._log.now_ms(), self._token_ms()) if last_ms else 0
-        await self._gate.carry_out(call, CloseSession(call.caller, tokens_ms=tokens_ms))
+        await self._gate.execute(call, CloseSession(call.caller, tokens_ms=tokens_ms))
         await self._stored.delete(tokens)
         return OK_STATUS
 
@@ -89,10 +89,10 @@ class SessionMethods:
             older_hash,
         )
         reply = await self._gate.propose(call, command)
-        if isinstance(reply, Refused):
+        if isinstance(reply, Rejected):
             if reply.reason is Reason.INVALID_LOGIN:
                 return False
-            raise refusal(reply)
+            raise rejection_error(reply)
         return True
 
 

@@ -9,23 +9,23 @@ from collections.abc import Sequence
 from sybline import limits
 from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import IDEMPOTENCY_KEY, Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
 from sybline.api.dispatch import OK_STATUS
+from sybline.api.error_mapping import rejection_error
 from sybline.api.gate import Gate
-from sybline.api.refusals import refusal
 from sybline.api.validation import check_batch_count, check_idempotency_key, check_message
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Enqueue
-from sybline.state_machine.queues.publishing import refuse_runs
-from sybline.state_machine.replies import Refused
+from sybline.state_machine.queues.publishing import check_run_count
+from sybline.state_machine.replies import Rejected
 from sybline.v1 import mq_pb2
 
 
 class PublishMethods:
     """The publish methods."""
 
-    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._body_bytes_max = parts.body_bytes_max
@@ -62,9 +62,9 @@ class PublishMethods:
             check_idempotency_key(key)
         routing_keys, runs, bodies = content
         await self._gate.admit(call, action, routing_keys)
-        refused = refuse_runs(len(runs))
+        refused = check_run_count(len(runs))
         if refused is not None:
-            raise refusal(refused)
+            raise rejection_error(refused)
         command = Enqueue(
             call.caller,
             routing_keys,
@@ -76,7 +76,7 @@ class PublishMethods:
         )
         blocker = find_publish_blocker(self._log)
         if blocker is None:
-            await self._gate.carry_out(call, command)
+            await self._gate.execute(call, command)
         elif not await self._is_duplicate(call, command):
             raise blocker
         return OK_STATUS
@@ -90,7 +90,7 @@ class PublishMethods:
         if not command.idempotency_key:
             return False
         await self._gate.catch_up(call)
-        reply = self._machine().reply_to_repeat(command)
-        if isinstance(reply, Refused):
-            raise refusal(reply)
+        reply = self._machine().reply_to_duplicate(command)
+        if isinstance(reply, Rejected):
+            raise rejection_error(reply)
         return reply is not None

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.declarations import match_existing
 from sybline.api.dispatch import OK_STATUS
 from sybline.api.gate import Gate
@@ -17,7 +17,7 @@ from sybline.v1 import mq_pb2
 class Queues:
     """The handlers for queues and their bindings."""
 
-    def __init__(self, parts: ApiParts, gate: Gate) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
         self._machine = parts.machine
         self._gate = gate
 
@@ -36,26 +36,26 @@ class Queues:
         requested = QueueOptions.from_stored(command, dead_letters=request.hasDLQueue)
         if matching := match_existing(requested, self._machine().queue(request.name)):
             command = replace(command, **matching)
-        await self._gate.carry_out(call, command)
+        await self._gate.execute(call, command)
         return OK_STATUS
 
     async def delete_queue(self, call: Call, request: mq_pb2.DeleteQueueInfo) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
         check_queue_name(request.queueName)
         await self._gate.admit(call, Action.DELETE_QUEUE)
-        await self._gate.carry_out(call, DeleteQueue(call.caller, request.queueName))
+        await self._gate.execute(call, DeleteQueue(call.caller, request.queueName))
         return OK_STATUS
 
     async def add_routing_key(self, call: Call, request: mq_pb2.AddRoute) -> bytes:
         """Bind a queue to a key (R-3)."""
         check_binding(request)
         await self._gate.admit(call, Action.ADD_ROUTING_KEY)
-        await self._gate.carry_out(call, Bind(call.caller, request.queueName, request.routeName))
+        await self._gate.execute(call, Bind(call.caller, request.queueName, request.routeName))
         return OK_STATUS
 
     async def delete_routing_key(self, call: Call, request: mq_pb2.DeleteRoute) -> bytes:
         """Unbind a queue from a key (R-4)."""
         check_binding(request)
         await self._gate.admit(call, Action.DELETE_ROUTING_KEY)
-        await self._gate.carry_out(call, Unbind(call.caller, request.queueName, request.routeName))
+        await self._gate.execute(call, Unbind(call.caller, request.queueName, request.routeName))
         return OK_STATUS

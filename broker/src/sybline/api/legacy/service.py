@@ -4,10 +4,10 @@ from typing import Any, Final
 
 from sybline.api.accounts import AccountMethods
 from sybline.api.bodies import BodyReader
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds
 from sybline.api.credentials import Credentials
-from sybline.api.dispatch import Edge, Method, Service
+from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.gate import Gate
 from sybline.api.legacy.ack import AckMethods
 from sybline.api.legacy.fetch import FetchMethod
@@ -21,12 +21,14 @@ from sybline.v1 import mq_pb2 as mq
 SERVICE_NAME: Final = "MQ.MQEndpoints"
 
 
-def build_mq_service(parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, long_calls: LongCalls) -> Service:
+def build_mq_service(
+    parts: ApiContext, gate: Gate, dispatcher: Dispatcher, bodies: BodyReader, long_calls: LongCalls
+) -> Service:
     """Return the service."""
-    return Service(SERVICE_NAME, edge, _methods(parts, gate, FetchMethod(parts, gate, bodies, long_calls)))
+    return Service(SERVICE_NAME, dispatcher, _methods(parts, gate, FetchMethod(parts, gate, bodies, long_calls)))
 
 
-def _methods(parts: ApiParts, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
+def _methods(parts: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
     """Return all methods, in the order of the wire contract."""
     ids = MessageIds(parts.cluster_id)
     credentials = Credentials(parts)

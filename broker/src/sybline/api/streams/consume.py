@@ -17,10 +17,10 @@ from google.protobuf.message import DecodeError
 from sybline import limits
 from sybline.api.bodies import BodyReader
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import queue_not_found, rejection_error
 from sybline.api.gate import Gate
 from sybline.api.preauth import read_request
-from sybline.api.refusals import queue_not_found, refusal
 from sybline.api.validation import check_queue_name, invalid
 from sybline.api.waiters import LongCalls
 from sybline.auth.tokens import hash_token, new_consumer, new_token
@@ -28,18 +28,18 @@ from sybline.errors import NoLeader, NotApplied, Overloaded, SyblineError
 from sybline.replication.interface import Add
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
+    Ack,
     AnyCommand,
     Caller,
     Checkout,
     CloseSession,
     Discard,
+    Nack,
     OpenSession,
     PositionRange,
     Renew,
-    Return,
-    Settle,
 )
-from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Refused, Settled
+from sybline.state_machine.replies import AckResult, AnyReply, CheckedOut, Delivery, Rejected
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import note_outcome
 from sybline.v1 import streams_pb2 as pb
@@ -67,7 +67,7 @@ class _Lease(NamedTuple):
 class ConsumeStream:
     """One open stream."""
 
-    def __init__(self, parts: ApiParts, gate: Gate, bodies: BodyReader, long_calls: LongCalls, call: Call) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader, long_calls: LongCalls, call: Call) -> None:
         self._log = parts.log
         self._machine = parts.machine
         self._gate = gate
@@ -171,8 +171,8 @@ class ConsumeStream:
         )
         self._consumer = Caller(command.username, command.consumer)
         reply = await self._propose(command)
-        if isinstance(reply, Refused):
-            raise refusal(reply)
+        if isinstance(reply, Rejected):
+            raise rejection_error(reply)
 
     async def _watch(self) -> None:
         await self._ending.wait()
@@ -201,7 +201,7 @@ class ConsumeStream:
             await self._propose(CloseSession(self._consumer, is_broken))
 
     async def _propose(self, command: AnyCommand) -> AnyReply:
-        log = self._piggybacked_acks if isinstance(command, Settle) else self._log
+        log = self._piggybacked_acks if isinstance(command, Ack) else self._log
         return await log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     async def _propose_with_retry(self, command: AnyCommand) -> AnyReply:
@@ -261,10 +261,10 @@ class ConsumeStream:
             raise invalid("credit_bytes", "credit for bytes must begin with the first request")
         commands: list[AnyCommand] = []
         if done:
-            commands.append(Settle(self._consumer, self._queue, done, batch=True))
+            commands.append(Ack(self._consumer, self._queue, done, batch=True))
         if returned:
             delays_ms = _delays_ms(request, returned)
-            commands.append(Return(self._consumer, self._queue, returned, batch=True, delays_ms=delays_ms))
+            commands.append(Nack(self._consumer, self._queue, returned, batch=True, delays_ms=delays_ms))
         if rejected:
             commands.append(Discard(self._consumer, self._queue, rejected))
         replies = tuple(asyncio.create_task(self._propose_with_retry(command)) for command in commands)
@@ -303,9 +303,9 @@ class ConsumeStream:
             self._committed_requests += 1
             for reply in replies:
                 result = reply.result()
-                if isinstance(result, Refused):
-                    raise refusal(result)
-                if isinstance(result, Settled):
+                if isinstance(result, Rejected):
+                    raise rejection_error(result)
+                if isinstance(result, AckResult):
                     self._too_late += sum(failure.count for failure in result.failed)
             if replies:
                 response.answered = self._committed_requests
@@ -375,8 +375,8 @@ class ConsumeStream:
             if lease.is_early:
                 return ()  # The messages are leased once they are ready.
             raise
-        if isinstance(reply, Refused):
-            raise refusal(reply)
+        if isinstance(reply, Rejected):
+            raise rejection_error(reply)
         assert isinstance(reply, CheckedOut)
         messages = sum(each.count for each in reply.deliveries)
         self._credit -= messages

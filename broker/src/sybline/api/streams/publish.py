@@ -17,14 +17,14 @@ from google.protobuf.message import DecodeError
 from sybline import limits
 from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
-from sybline.api.error_texts import CallError
-from sybline.api.refusals import refusal
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import rejection_error
+from sybline.api.errors import CallError
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.validation import invalid
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import EnqueueFrame
-from sybline.state_machine.replies import AnyReply, PartlyEnqueued, Reason, Refused
+from sybline.state_machine.replies import AnyReply, PartlyEnqueued, Reason, Rejected
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import note_outcome
 from sybline.v1 import streams_pb2 as pb
@@ -51,7 +51,7 @@ class _Frame:
         """Return all rejected messages, in order."""
         if not isinstance(reply, PartlyEnqueued):
             return self.refused
-        reasons = {each.key_number: refusal(each.refused) for each in reply.keys}
+        reasons = {each.key_number: rejection_error(each.refused) for each in reply.keys}
         stored = {each.key_number: each.stored for each in reply.keys}
         firsts = accumulate((row.count for row in self.rows), initial=self.first)
         known = {each.first for each in self.refused}
@@ -70,7 +70,7 @@ class _Frame:
 class PublishStream:
     """One open stream."""
 
-    def __init__(self, parts: ApiParts, call: Call) -> None:
+    def __init__(self, parts: ApiContext, call: Call) -> None:
         self._log = parts.log
         self._body_bytes_max = parts.body_bytes_max
         self._call = call
@@ -203,14 +203,14 @@ class PublishStream:
     def _reply_to(self, frame: _Frame) -> AnyReply:
         """Return the reply to a frame, or raise the error that ends the stream."""
         reply = frame.reply.result()
-        if not isinstance(reply, Refused):
+        if not isinstance(reply, Rejected):
             return reply
         if reply.reason is Reason.FRAME_MISSING and self._confirmed:
             # This frame overtook the producer's first one, which was proposed again during a leader change. The cluster
             # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
             # could create duplicates.
-            reply = Refused(reply.reason, values=(self._confirmed, *reply.values[1:]))
-        raise refusal(reply)
+            reply = Rejected(reply.reason, values=(self._confirmed, *reply.values[1:]))
+        raise rejection_error(reply)
 
 
 def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:

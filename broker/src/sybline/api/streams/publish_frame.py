@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from sybline import limits
-from sybline.api.error_texts import CallError, strip_traceback
+from sybline.api.errors import CallError, strip_traceback
 from sybline.api.validation import check_body_size, invalid
 from sybline.state_machine.commands import EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers

@@ -10,14 +10,14 @@ import grpc
 from sybline import limits
 from sybline.api.bodies import BodyReader
 from sybline.api.call import Call
-from sybline.api.context import ApiParts
-from sybline.api.dispatch import Edge
-from sybline.api.error_texts import refuse
+from sybline.api.context import ApiContext
+from sybline.api.dispatch import Dispatcher
+from sybline.api.errors import call_error
 from sybline.api.gate import Gate
 from sybline.api.streams.consume import ConsumeStream
 from sybline.api.streams.publish import PublishStream
 from sybline.api.waiters import LongCalls
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
 _AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not end together.
@@ -33,7 +33,14 @@ class StreamsService(grpc.GenericRpcHandler):
     """Finds the handler of a stream by its path, and enforces the maximum stream age."""
 
     def __init__(
-        self, parts: ApiParts, gate: Gate, edge: Edge, bodies: BodyReader, long_calls: LongCalls, *, age_s: float
+        self,
+        parts: ApiContext,
+        gate: Gate,
+        dispatcher: Dispatcher,
+        bodies: BodyReader,
+        long_calls: LongCalls,
+        *,
+        age_s: float,
     ) -> None:
         """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""
         self._parts = parts
@@ -42,7 +49,7 @@ class StreamsService(grpc.GenericRpcHandler):
         self._long_calls = long_calls
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
         self._handlers = {
-            path: edge.stream_handler(path, self._until_ended(serve))
+            path: dispatcher.stream_handler(path, self._until_ended(serve))
             for path, serve in (
                 (f"/{STREAMS_SERVICE_NAME}/Publish", self._publish),
                 (f"/{STREAMS_SERVICE_NAME}/Consume", self._consume),
@@ -57,10 +64,10 @@ class StreamsService(grpc.GenericRpcHandler):
         async def served(call: Call) -> None:
             if self._long_calls.has_ended:
                 text = "this member stops: open the stream on another one"
-                raise refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
+                raise call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
             with self._long_calls.opened(call.caller.user) as ending:
                 age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
-                if is_outside(call.caller.consumer):  # The state machine does not know when its token expires.
+                if is_external(call.caller.consumer):  # The state machine does not know when its token expires.
                     left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
                     age_s = min(age_s, left_ms / 1000)
                 timer = asyncio.get_running_loop().call_later(age_s, ending.set)

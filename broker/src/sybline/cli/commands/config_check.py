@@ -70,12 +70,12 @@ def _check_files(settings: "Settings") -> list[str]:
     if settings.tls.enabled or has_redis:
         problems += _check_tls(settings, has_redis=has_redis)
     if settings.definitions_file is not None:
-        from sybline.definitions.model import BadDefinitions
-        from sybline.definitions.takeover import load_definitions
+        from sybline.definitions.model import InvalidDefinitions
+        from sybline.definitions.startup import load_definitions
 
         try:
             load_definitions(settings.definitions_file)
-        except BadDefinitions as error:
+        except InvalidDefinitions as error:
             problems.append(str(error))
     return problems
 
@@ -83,7 +83,7 @@ def _check_files(settings: "Settings") -> list[str]:
 def _check_tls(settings: "Settings", *, has_redis: bool) -> tuple[str, ...]:
     from sybline.clock import SystemClock
     from sybline.config.tls_settings import load_tls
-    from sybline.tls.files import BadMaterial, Refusals
+    from sybline.tls.files import Refusals, TlsFileError
 
     refusals = Refusals()
     with refusals:
@@ -95,6 +95,6 @@ def _check_tls(settings: "Settings", *, has_redis: bool) -> tuple[str, ...]:
             store_options(settings)
     try:
         refusals.check()
-    except BadMaterial as error:
+    except TlsFileError as error:
         return error.texts
     return ()

@@ -9,9 +9,9 @@ from typing import Any, Final
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
-from sybline.definitions.applying import fetch_definitions, plan_changes
 from sybline.definitions.changes import Change, ChangePlan
-from sybline.definitions.model import BadDefinitions, Definitions
+from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
@@ -59,7 +59,7 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
 
     try:
         return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
-    except BadDefinitions as error:
+    except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 
 

@@ -51,16 +51,16 @@ def add_to(commands: Any) -> None:
 
 def _read(arguments: Any) -> None:
     """Read the file before connecting to the cluster."""
-    from sybline.definitions.applying import check_not_empty
     from sybline.definitions.file import parse_text, read_bytes, read_password_file
-    from sybline.definitions.model import BadDefinitions
+    from sybline.definitions.model import InvalidDefinitions
+    from sybline.definitions.planning import check_not_empty
 
     path: Path = arguments.file
     try:
         where, raw = ("standard input", _read_standard_input()) if path == Path("-") else (str(path), read_bytes(path))
         arguments.wanted = parse_text(where, raw, lambda name: read_password_file(path.parent / name))
         check_not_empty(where, arguments.wanted)
-    except BadDefinitions as error:
+    except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
     arguments.confirmed = set()  # the deletions that the user was asked about
     if not arguments.delete:

@@ -10,7 +10,7 @@ from sybline.cli.arguments import add_command, add_group
 from sybline.util.text import trim_path
 
 if TYPE_CHECKING:
-    from sybline.replication.recovery.inspection import DirectoryFacts
+    from sybline.replication.recovery.inspection import DirectoryInfo
 
 _EXAMPLES = """\
 examples:
@@ -91,7 +91,7 @@ def _verify(directory: Path, *, as_json: bool) -> int:
     return 1 if found else 0
 
 
-def _lines(info: "DirectoryFacts") -> list[str]:
+def _lines(info: "DirectoryInfo") -> list[str]:
     vote = f"for member {info.voted_for}" if info.voted_for else "for no member"
     lines = [
         f"member      {info.member} of cluster {info.cluster}, uid {info.cluster_uid}",

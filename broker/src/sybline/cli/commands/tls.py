@@ -77,7 +77,7 @@ def add_to(commands: Any) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Create the files that are missing or outdated, and list them."""
     from sybline.clock import SystemClock
-    from sybline.tls.files import BadMaterial
+    from sybline.tls.files import TlsFileError
     from sybline.tls.issuing import IssuePlan, Issuer
     from sybline.tls.peers import peer_identity
 
@@ -91,7 +91,7 @@ def run(arguments: argparse.Namespace) -> int:
     )
     try:
         issuer.issue(plan)
-    except BadMaterial as error:
+    except TlsFileError as error:
         print(f"sybline tls init: {error}", file=sys.stderr)
         return 1
     except OSError as error:

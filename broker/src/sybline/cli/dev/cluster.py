@@ -19,7 +19,7 @@ from sybline import limits
 from sybline.auth.first_admin import load_or_create_password_file, read_password_file
 from sybline.cli.dev.processes import MemberPlan
 from sybline.clock import SystemClock
-from sybline.config.original_names import names_that_set
+from sybline.config.compat.original_names import names_that_set
 from sybline.config.settings import KEYS
 from sybline.util.text import trim
 
@@ -138,7 +138,7 @@ def _tls_path(options: DevOptions) -> Path:
 
 
 def _issue_certificates(options: DevOptions) -> None:
-    from sybline.tls.files import BadMaterial
+    from sybline.tls.files import TlsFileError
     from sybline.tls.issuing import IssuePlan, Issuer
     from sybline.tls.peers import peer_identity
 
@@ -151,7 +151,7 @@ def _issue_certificates(options: DevOptions) -> None:
     )
     try:
         Issuer(SystemClock()).issue(plan)
-    except BadMaterial as error:
+    except TlsFileError as error:
         raise DevError(str(error)) from error
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.errors import NoLeader, NotProposed, OutcomeUnknown
-from sybline.membership.configuration import ChangeReason, ChangeRefused, Configuration, MemberChange, Remove
+from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration, MemberChange, Remove
 from sybline.replication.calls.leader_route import LeaderRoute, Wire, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
@@ -215,7 +215,7 @@ class Administration:
 
         try:
             self._node.change_members(call.change, expected_version=call.expected_version, force=call.force, done=done)
-        except ChangeRefused as error:
+        except ChangeRejected as error:
             respond(ChangeNotMade(error.reason, error.text))
         except NoLeader:
             respond(NotLeading())
@@ -234,7 +234,7 @@ class Administration:
             case ChangeMade():
                 return response.configuration
             case ChangeNotMade():
-                raise ChangeRefused(response.reason, response.text)
+                raise ChangeRejected(response.reason, response.text)
         raise OutcomeUnknown("the leader stopped leading before the change was committed")
 
     async def view(self, *, deadline_s: float) -> Membership:

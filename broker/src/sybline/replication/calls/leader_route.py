@@ -143,7 +143,7 @@ class Intake:
         self._send_rejection(peer, number, obstacle)
 
     def _send_rejection(self, peer: int, number: tuple[int, int], obstacle: Obstacle) -> None:
-        self._counters.proposals_refused += 1
+        self._counters.proposals_rejected += 1
         send_message(self._wire, peer, ProposeRejected(*number, obstacle))
 
 
@@ -253,7 +253,7 @@ class LeaderRoute:
         self._group_commit.end()
 
     def _rejected_here(self, rejected: Callable[[Overloaded | None], None], obstacle: Obstacle) -> None:
-        self._counters.proposals_refused += 1
+        self._counters.proposals_rejected += 1
         rejected(overload_of(self._node.member, obstacle))
 
     def _is_buffer_full(self, leader: int, size_bytes: int) -> bool:

@@ -39,8 +39,8 @@ class LeaderTransfer:
                 lag_entries=last - peer.match_index,
                 last_response_age_s=peer.heard_age_s,
                 connected=self._wire.is_connected(peer.member),
-                image_sent_bytes=peer.image_sent_bytes,
-                image_bytes=peer.image_bytes,
+                snapshot_sent_bytes=peer.snapshot_sent_bytes,
+                snapshot_bytes=peer.snapshot_bytes,
             )
             for peer in self._node.peers()
         )
@@ -62,7 +62,7 @@ class LeaderTransfer:
         now_s = self._node.now_s()
         fit = [peer for peer in self._connected_voters() if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
         if fit and now_s >= self._next_transfer_s:
-            self._next_transfer_s = now_s + limits.HAND_OVER_AGAIN_S
+            self._next_transfer_s = now_s + limits.TRANSFER_COOLDOWN_S
             target = max(fit, key=lambda peer: (not self._pressure.short_of(peer.member), peer.match_index)).member
             log.warning("leadership_left_to_a_better_disk", target=target)
             self.begin(target)

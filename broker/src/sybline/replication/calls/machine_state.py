@@ -18,7 +18,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import PageReader
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.state_machine.replies import AnyReply, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 
 Replied = Callable[[int, int, AnyReply], None]  # (origin, sequence, reply)
@@ -80,7 +80,7 @@ class MachineState(ReplicatedState):
         meta = Meta(index, term, header.now_ms, origin, sequence, header.answered_below)
         reply = self._machine.apply(meta, command)
         self._counters.entries_applied += 1
-        if type(reply) is Refused and reply.reason is Reason.INTERNAL:
+        if type(reply) is Rejected and reply.reason is Reason.INTERNAL:
             self._counters.apply_errors += 1
         self._replied(origin, sequence, reply)
         self.applying_index = None

@@ -16,7 +16,7 @@ from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.leader_route import LeaderRoute
 from sybline.replication.counters import Observer
 from sybline.state_machine.commands import AnyCommand
-from sybline.state_machine.replies import AnyReply, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
 WAITER_BYTES = 1_024  # memory of a waiting command besides its payload; it counts against the bound
 
@@ -136,7 +136,7 @@ class Proposals:
         waiter = self._remove(sequence)
         if waiter is None or waiter.future.done():
             return
-        if type(reply) is Refused and reply.reason is Reason.REPLY_FORGOTTEN:
+        if type(reply) is Rejected and reply.reason is Reason.REPLY_FORGOTTEN:
             waiter.future.set_exception(OutcomeUnknown("the first reply is no longer kept"))
             return
         waiter.future.set_result(reply)
@@ -221,7 +221,7 @@ class Proposals:
             waiter.retry_s = self._retry_at_s()
 
     def _retry_at_s(self) -> float | None:
-        return self._clock.monotonic_s() + limits.REFUSED_RETRY_S if self._route_open else None
+        return self._clock.monotonic_s() + limits.REJECTED_RETRY_S if self._route_open else None
 
     def _expect(self, waiter: _Waiter) -> None:
         event_s = waiter.next_event_s()

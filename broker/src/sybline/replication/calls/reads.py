@@ -123,7 +123,7 @@ class Reads:
             return
         if index is None:
             request.sent = False
-            request.retry_s = self._clock.monotonic_s() + limits.REFUSED_RETRY_S
+            request.retry_s = self._clock.monotonic_s() + limits.REJECTED_RETRY_S
             self._next_event_s = min(self._next_event_s, request.retry_s)
             return
         request.index = index

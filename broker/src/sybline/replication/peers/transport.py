@@ -266,7 +266,7 @@ class PeerTransport:
 
     def _note_rejection(self, warnings: RateLimitedWarnings, address: str, reason: str) -> None:
         """Count and log a rejection."""
-        self._counters.handshakes_refused += 1
+        self._counters.handshakes_rejected += 1
         warnings.warn("peer_refused", address=address, reason=reason)
 
     def frame(self, connection: PeerConnection, kind: int, body: memoryview) -> None:
@@ -277,7 +277,7 @@ class PeerTransport:
 
     def broken(self, connection: PeerConnection, reason: str) -> None:
         """Count and log a frame that could not be read."""
-        self._counters.peer_frames_refused += 1
+        self._counters.peer_frames_rejected += 1
         peer, address = connection.peer, connection.remote_address
         if peer is None:
             self._unauthenticated_warnings.warn("peer_frame_refused", address=address, reason=reason)

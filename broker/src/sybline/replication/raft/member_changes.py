@@ -12,7 +12,7 @@ from sybline.errors import NoLeader
 from sybline.membership import quorums
 from sybline.membership.configuration import (
     ChangeReason,
-    ChangeRefused,
+    ChangeRejected,
     Configuration,
     MemberChange,
     Promote,
@@ -47,7 +47,7 @@ class MemberChanges:
         made even if too few voters would be healthy, or if it removes this leader.
 
         Raises:
-            ChangeRefused: the change was definitely not appended.
+            ChangeRejected: the change was definitely not appended.
             NoLeader: the change was definitely not appended, because this member may not lead any more.
         """
         leadership, before = self._leadership, self._core.configuration
@@ -56,10 +56,10 @@ class MemberChanges:
         if not leadership.has_heard_all:
             raise NoLeader("this member has just begun to lead and has not heard from all followers yet")
         if not self._may_begin:
-            raise ChangeRefused(ChangeReason.PENDING, "another change, or a transfer, is under way")
+            raise ChangeRejected(ChangeReason.PENDING, "another change, or a transfer, is under way")
         if expected_version != before.version:
             text = f"the configuration has version {before.version}, not {expected_version}"
-            raise ChangeRefused(ChangeReason.VERSION, text)
+            raise ChangeRejected(ChangeReason.VERSION, text)
         after = changed(before, change)
         self._check(change, after, force=force)
         leadership.append_configuration(after, done)
@@ -76,7 +76,7 @@ class MemberChanges:
                 quorums.check_promotion(change.id, lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s)
             case Remove() if change.id == core.member and not force:
                 text = f"member {change.id} leads: leadership must move first"
-                raise ChangeRefused(ChangeReason.LEADS, text)
+                raise ChangeRejected(ChangeReason.LEADS, text)
         if after.voters != core.voters and not force:
             quorums.check_quorum(after, self._fit_members())
 

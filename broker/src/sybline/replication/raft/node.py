@@ -54,8 +54,8 @@ class PeerProgress:
     member: int
     match_index: int
     heard_age_s: float
-    image_sent_bytes: int
-    image_bytes: int  # 0 if no snapshot is being sent to it
+    snapshot_sent_bytes: int
+    snapshot_bytes: int  # 0 if no snapshot is being sent to it
 
 
 class RaftNode(RaftCore):
@@ -447,7 +447,7 @@ class RaftNode(RaftCore):
         """Return the leader's view of its followers; empty on a follower."""
         now_s = self.now_s()
         return tuple(
-            PeerProgress(peer, p.match, p.heard_age_s(now_s), p.image_sent_bytes, p.image_bytes)
+            PeerProgress(peer, p.match, p.heard_age_s(now_s), p.snapshot_sent_bytes, p.snapshot_bytes)
             for peer, p in self.replicator.progress.items()
         )
 

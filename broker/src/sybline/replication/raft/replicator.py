@@ -2,7 +2,7 @@
 
 Each follower has a `Progress`: what it has on disk, and what is in flight to it. All members of the effective
 configuration are followers, including learners. A removed member remains a follower until it has learned of its
-removal, for at most `limits.TELL_REMOVED_S`.
+removal, for at most `limits.NOTIFY_REMOVED_S`.
 """
 
 import math
@@ -96,12 +96,12 @@ class Progress:
         return self.next - 1 == self.match
 
     @property
-    def image_bytes(self) -> int:
+    def snapshot_bytes(self) -> int:
         """Return the size of the snapshot that is being sent, or 0 if there is none."""
         return 0 if self.snapshot is None else self.snapshot.total_bytes
 
     @property
-    def image_sent_bytes(self) -> int:
+    def snapshot_sent_bytes(self) -> int:
         """Return how many bytes of that snapshot the follower has."""
         return 0 if self.snapshot is None else self.offset
 
@@ -235,7 +235,7 @@ class Replicator:
         for peer in others & self._removals.keys():
             del self._removals[peer]  # it was added again
         for peer in self.progress.keys() - others - self._removals.keys():
-            self._removals[peer] = _Removal(core.configuration_index, now_s + limits.TELL_REMOVED_S)
+            self._removals[peer] = _Removal(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
 
     def _end_removals(self, now_s: float) -> None:
         """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
@@ -269,7 +269,7 @@ class Replicator:
         if not self._has_deferred_notice:
             self.notice_due_s = math.inf
         elif self.notice_due_s == math.inf:
-            self.notice_due_s = now_s + limits.NEWS_S
+            self.notice_due_s = now_s + limits.COMMIT_NOTICE_DELAY_S
 
     def _remember_round(self, now_s: float) -> None:
         known = self._round_began_s

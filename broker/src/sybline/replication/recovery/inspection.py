@@ -111,7 +111,7 @@ class CheckpointMember(Struct, frozen=True):
     voter: bool
 
 
-class DirectoryFacts(Struct, frozen=True):
+class DirectoryInfo(Struct, frozen=True):
     """The content of a data directory."""
 
     directory: str
@@ -144,7 +144,7 @@ class Finding(Struct, frozen=True):
         return cls(str(error.path), error.offset, error.reason, error.advice)
 
 
-def inspect(files: Files, root: Path) -> DirectoryFacts:
+def inspect(files: Files, root: Path) -> DirectoryInfo:
     """Return the content of a data directory. Everything is verified, except bodies in cold files.
 
     Raises:
@@ -156,13 +156,13 @@ def inspect(files: Files, root: Path) -> DirectoryFacts:
         return _directory_info(place, verify_contents(place))
 
 
-def _directory_info(place: DataDirectory, found: Contents) -> DirectoryFacts:
+def _directory_info(place: DataDirectory, found: Contents) -> DirectoryInfo:
     vote, recovered = found.vote, found.recovered
     checkpoint, last = recovered.checkpoint, recovered.terms.last
     members: tuple[MemberInfo, ...] = ()
     if checkpoint.configuration:
         members = decode_configuration(checkpoint.configuration).members
-    return DirectoryFacts(
+    return DirectoryInfo(
         directory=str(place.root),
         cluster=place.identity.cluster_id,
         member=place.identity.member,

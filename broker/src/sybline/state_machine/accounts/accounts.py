@@ -13,8 +13,8 @@ from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.roles import Grants, Role
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PasswordHash, Permission
+from sybline.state_machine.dedup.operations import Operations
 from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.repeats.operations import Operations
 from sybline.state_machine.versions import Stored
 
 _USERS_PER_PAGE: Final = 64

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from sybline import limits
 from sybline.state_machine.access import authenticate, authorise
-from sybline.state_machine.accounts.outside import is_outside
+from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session, Sessions
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -22,7 +22,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import leasing
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Refused, Reply, SessionOpened
+from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply, SessionOpened
 from sybline.state_machine.state import State
 
 
@@ -30,7 +30,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     """Decide Login: a new session, or a new token for the session that it resumes (S-1, S-6 to S-8)."""
     user = state.accounts.user(command.username)
     if user is None or user.epoch != command.credential_epoch:
-        return Refused(Reason.INVALID_LOGIN)
+        return Rejected(Reason.INVALID_LOGIN)
     _check_fresh(state, command)
     resumed = _resumable(state, command)
     idle: Session | None = None
@@ -71,7 +71,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 
 def _with_session_row(state: State, command: Checkout | Renew, decided: Decision) -> Decision:
     caller, sessions = command.caller, state.sessions
-    if isinstance(decided, Reply) or not is_outside(caller.consumer):
+    if isinstance(decided, Reply) or not is_external(caller.consumer):
         return decided
     session = sessions.get(caller.consumer)
     refused = _check_session_limits(sessions, caller.user) if session is None else None
@@ -113,11 +113,11 @@ def _resumable(state: State, command: OpenSession) -> Session | None:
     return session
 
 
-def _check_session_limits(sessions: Sessions, user: str) -> Refused | None:
+def _check_session_limits(sessions: Sessions, user: str) -> Rejected | None:
     if len(sessions) >= limits.SESSIONS_MAX:
-        return Refused(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
+        return Rejected(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
     if sessions.count_of(user) >= limits.SESSIONS_PER_USER_MAX:
-        return Refused(Reason.LIMIT, "sessions of a user", (limits.SESSIONS_PER_USER_MAX,))
+        return Rejected(Reason.LIMIT, "sessions of a user", (limits.SESSIONS_PER_USER_MAX,))
     return None
 
 
@@ -145,11 +145,11 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
         return refused
     consumer = command.caller.consumer
     session = state.sessions.get(consumer)
-    if is_outside(consumer) and state.outside.is_full:
-        return Refused(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
+    if is_external(consumer) and state.outside.is_full:
+        return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
-        if is_outside(consumer):
+        if is_external(consumer):
             _remember_end(state, consumer, command.tokens_ms)
         if session is not None:
             end(state, (session,), counted=command.is_broken)
@@ -173,15 +173,15 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
     if refused is not None:
         return refused
     if state.accounts.user(command.username) is None:
-        return Refused(Reason.USER_NOT_FOUND, command.username)
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
     ended = tuple(
         each
         for each in state.sessions.of_user(command.username)
         if each.tokens and (each.consumer == command.consumer if command.consumer else each.consumer != caller.consumer)
     )
-    singles = [each.consumer for each in ended if command.consumer and is_outside(each.consumer)]
+    singles = [each.consumer for each in ended if command.consumer and is_external(each.consumer)]
     if singles and state.outside.is_full:
-        return Refused(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
+        return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
         for consumer in singles:
@@ -201,7 +201,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
         return refused
     session = state.sessions.get(command.caller.consumer)
     if session is None or session.tokens.get(command.token_hash, 0) <= state.now_ms:
-        return Refused(Reason.UNAUTHENTICATED)
+        return Rejected(Reason.UNAUTHENTICATED)
 
     def change() -> AnyReply:
         until_ms = state.now_ms + command.token_ms
@@ -255,6 +255,6 @@ def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
     if session.consumer not in state.holders:
         state.sessions.remove(session)
         state.retries.forget(session.consumer)
-        if not is_outside(session.consumer):  # An external session may continue.
+        if not is_external(session.consumer):  # An external session may continue.
             state.accounts.operations.forget(session.consumer)
     return used

@@ -31,13 +31,13 @@ _ended_decoder = msgpack.Decoder(list[tuple[bytes, int]])
 _pages_decoder = msgpack.Decoder(tuple[int, bytes, bytes])
 
 
-def outside_consumer(random: bytes, began_ms: int) -> bytes:
+def external_consumer(random: bytes, began_ms: int) -> bytes:
     """Return the consumer id of a session that is stored outside the log."""
     assert len(random) == RANDOM_BYTES
     return began_ms.to_bytes(_BEGIN_BYTES) + random
 
 
-def is_outside(consumer: bytes) -> bool:
+def is_external(consumer: bytes) -> bool:
     """Return whether the session of this consumer is kept outside the log."""
     return len(consumer) == RANDOM_BYTES + _BEGIN_BYTES
 
@@ -77,7 +77,7 @@ class Revocations:
         cut_ms, _ = self._cuts.get(user) or (0, b"")
         identity = hashlib.sha256(f"{epoch}:{user}".encode()).digest()[: RANDOM_BYTES - 1]
         for number in range(_PASSWORD_CONSUMERS_MAX):
-            consumer = outside_consumer(identity + bytes([number]), cut_ms + 1)
+            consumer = external_consumer(identity + bytes([number]), cut_ms + 1)
             if consumer not in self._ended:
                 return consumer
         return None
@@ -147,6 +147,6 @@ class Revocations:
     def check_invariants(self) -> None:
         """Raise AssertionError when the tables contradict themselves."""
         assert len(self._ended) <= limits.ENDED_SESSIONS_MAX
-        assert all(map(is_outside, self._ended))
+        assert all(map(is_external, self._ended))
         assert sorted(self._dues) == sorted((until_ms, consumer) for consumer, until_ms in self._ended.items())
         assert all(cut_ms <= self._newest_cut_ms for cut_ms, _ in self._cuts.values())

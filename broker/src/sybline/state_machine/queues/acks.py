@@ -13,13 +13,13 @@ from typing import TypeAlias
 from sybline import limits
 from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Discard, PositionRange, Return, Settle
+from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
+from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters, leasing
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
-from sybline.state_machine.repeats.retries import Outcome, scope_of
-from sybline.state_machine.replies import AnyReply, Done, Reason, Refused, Settled, SettleFailure
+from sybline.state_machine.replies import AckFailure, AckResult, AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
 _Step: TypeAlias = Callable[[MessageRange], None]
@@ -39,7 +39,7 @@ class _Classification:
         self.former: list[MessageRange] = []  # ready again since the consumer's lease expired (L-6)
         self._named: list[tuple[int, int]] = []  # positions and counts of both
         self._repeated = 0  # Duplicates of the consumer's recent calls (G-4).
-        self._failed: list[SettleFailure] = []
+        self._failed: list[AckFailure] = []
 
     def add(self, key: int, position: int, messages: int) -> None:
         """Classify messages with consecutive keys and positions."""
@@ -71,11 +71,11 @@ class _Classification:
             if part.recent:
                 self._repeated += part.messages
             else:
-                self._failed.append(SettleFailure(part.position, part.messages, reason))
+                self._failed.append(AckFailure(part.position, part.messages, reason))
 
     def decision(self, *, leased: _Step, former: _Step) -> Decision:
         """Return the reply, or an effect that applies `leased` or `former` to each accepted range."""
-        reply = Settled(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
+        reply = AckResult(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
         if not self._named:
             return reply
 
@@ -94,11 +94,11 @@ class _Classification:
         return change
 
 
-def decide_ack(state: State, meta: Meta, command: Settle) -> Decision:
+def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
     """Decide Ack and BatchAck."""
     action = Action.BATCH_ACK if command.batch else Action.ACK
     classified = _classify(state, command, action, Outcome.ACKED)
-    if isinstance(classified, Refused):
+    if isinstance(classified, Rejected):
         return classified
     queue = classified.queue
 
@@ -109,13 +109,13 @@ def decide_ack(state: State, meta: Meta, command: Settle) -> Decision:
     return classified.decision(leased=settle, former=settle)
 
 
-def decide_nack(state: State, meta: Meta, command: Return) -> Decision:
+def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     """Decide Nack and BatchNack, and the requeuing of messages that never reached the consumer."""
     if command.undelivered:
         return _decide_undelivered(state, command)
     action = Action.BATCH_ACK if command.batch else Action.ACK
     classified = _classify(state, command, action, Outcome.NACKED)
-    if isinstance(classified, Refused):
+    if isinstance(classified, Rejected):
         return classified
     queue = classified.queue
     if command.delays_ms and not (len(command.delays_ms) == len(command.ranges) and min(command.delays_ms) >= 0):
@@ -150,9 +150,9 @@ def decide_nack(state: State, meta: Meta, command: Return) -> Decision:
     return classified.decision(leased=fail, former=requeue)
 
 
-def _decide_undelivered(state: State, command: Return) -> Decision:
+def _decide_undelivered(state: State, command: Nack) -> Decision:
     classified = _classify(state, command, Action.GET_MESSAGES, Outcome.NACKED)
-    if isinstance(classified, Refused):
+    if isinstance(classified, Rejected):
         return classified
     if not classified.leased:
         return Done(changed=False)
@@ -170,7 +170,7 @@ def _decide_undelivered(state: State, command: Return) -> Decision:
 def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
     """Decide Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
     classified = _classify(state, command, Action.BATCH_ACK, Outcome.DISCARDED)
-    if isinstance(classified, Refused):
+    if isinstance(classified, Rejected):
         return classified
     queue = classified.queue
 
@@ -186,14 +186,14 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
 
 
 def _classify(
-    state: State, command: Settle | Return | Discard, action: Action, outcome: Outcome
-) -> Refused | _Classification:
+    state: State, command: Ack | Nack | Discard, action: Action, outcome: Outcome
+) -> Rejected | _Classification:
     refused = authorise(state, command.caller, action, (command.queue,))
     if refused is not None:
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     _check_ranges(command.ranges)
     classification = _Classification(state, queue, command.caller.consumer, outcome)
     for item in command.ranges:

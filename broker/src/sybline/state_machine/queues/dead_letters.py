@@ -15,11 +15,11 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Redrive
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import peeking
-from sybline.state_machine.queues.moves import Facts
+from sybline.state_machine.queues.moves import DeadLetterInfo
 from sybline.state_machine.queues.parking import Parked
 from sybline.state_machine.queues.queue import Queue, count
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
-from sybline.state_machine.replies import AnyReply, Moved, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 from sybline.state_machine.state import Loss, State
 
 DELIVERY_LIMIT: Final = "delivery_limit"
@@ -150,7 +150,7 @@ def unpark(state: State, owner: Queue, budget: int) -> int:
 def _move_to_dead_letters(state: State, queue: Queue, span: MessageRange, reason: str, messages: int) -> int:
     target = queue.dead_letters
     assert target is not None
-    facts = Facts(queue.name, reason, span.delivery_count, span.first_failed_ms, span.last_failed_ms)
+    facts = DeadLetterInfo(queue.name, reason, span.delivery_count, span.first_failed_ms, span.last_failed_ms)
     moved = transfer(state, queue, target, span, messages=messages, facts=facts)
     if moved:
         count(queue.counters.dead_lettered, reason, moved)
@@ -159,7 +159,7 @@ def _move_to_dead_letters(state: State, queue: Queue, span: MessageRange, reason
 
 
 def transfer(
-    state: State, source: Queue, target: Queue, span: MessageRange, *, messages: int, facts: Facts | None
+    state: State, source: Queue, target: Queue, span: MessageRange, *, messages: int, facts: DeadLetterInfo | None
 ) -> int:
     """Move up to `messages` from the front of a range to the target's tail, and return how many left the source.
 
@@ -176,7 +176,7 @@ def transfer(
     return left
 
 
-def _move_in(state: State, target: Queue, position: int, size_bytes: int, facts: Facts | None) -> bool:
+def _move_in(state: State, target: Queue, position: int, size_bytes: int, facts: DeadLetterInfo | None) -> bool:
     if target.holds_position(position):
         target.counters.merged += 1
         return True
@@ -197,22 +197,22 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     if refused is not None:
         return refused
     before = moved_before(state, command)
-    if isinstance(before, Refused):
+    if isinstance(before, Rejected):
         return before
     source = state.queues.get(command.queue)
     if source is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not source.dead_letter_of:
-        return Refused(Reason.NOT_DEAD_LETTER, source.name)
+        return Rejected(Reason.NOT_DEAD_LETTER, source.name)
     if command.target and command.target not in state.queues:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.target)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
     if amount <= 0 or not source.ready or command.target == source.name:
         return before
     if not command.positions:
         first = _target_name(source, _first_ready(source).key, command.target)
         if first not in state.queues:
-            return Refused(Reason.QUEUE_NOT_FOUND, first)
+            return Rejected(Reason.QUEUE_NOT_FOUND, first)
 
     def change() -> AnyReply:
         if command.positions:
@@ -229,12 +229,12 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     return change
 
 
-def moved_before(state: State, command: Redrive) -> Moved | Refused:
+def moved_before(state: State, command: Redrive) -> Moved | Rejected:
     """Return what earlier commands with the idempotency key of this one have moved."""
     if not command.idempotency_key:
         return Moved(0)
     found = state.idempotency.find(command.caller.user, command.idempotency_key, _digest(command), state.now_ms)
-    return found if isinstance(found, Refused) else Moved(found or 0)
+    return found if isinstance(found, Rejected) else Moved(found or 0)
 
 
 def _digest(command: Redrive) -> bytes:

@@ -20,7 +20,7 @@ from sybline.state_machine.queues import dead_letters
 from sybline.state_machine.queues.queue import Holding, Queue
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.runs import Run
-from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Refused
+from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Rejected
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
@@ -101,20 +101,20 @@ def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
         return forbidden(Action.GET_MESSAGES, queue.name)
     # In version 1, each fetch first redelivered the caller's leases, so one failing message blocked the others.
     is_repeated = command.repeated or state.version < 2
     holding = queue.holdings.get(caller.consumer)
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
-        return Refused(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
+        return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
     plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
     if not (plan.renewed or plan.returned or plan.fresh):
         return CheckedOut(())
     is_new = caller.consumer not in queue.holdings
     if is_new and len(queue.holdings) >= limits.CONSUMERS_PER_QUEUE_MAX:
-        return Refused(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
+        return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
     return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 

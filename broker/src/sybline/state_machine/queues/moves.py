@@ -23,7 +23,7 @@ _SPARE_FACTS: Final = 32  # Unreferenced metadata is compacted only beyond this 
 _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no message has
 
 
-class Facts(Stored, frozen=True):
+class DeadLetterInfo(Stored, frozen=True):
     """The dead-letter metadata of a message: where it came from and why (D-2)."""
 
     queue: str  # the queue it came from
@@ -37,7 +37,7 @@ class MoveRecord(Struct, frozen=True, gc=False):
     """One moved message."""
 
     position: int
-    facts: Facts | None  # It is None for a redriven message.
+    facts: DeadLetterInfo | None  # It is None for a redriven message.
 
 
 class KeyRange(NamedTuple):
@@ -54,7 +54,7 @@ class MovesPage(Stored, frozen=True):
     keys: bytes
     positions: bytes
     numbers: bytes
-    facts: list[Facts]
+    facts: list[DeadLetterInfo]
 
 
 _encoder = msgpack.Encoder()
@@ -72,9 +72,9 @@ class _MoveChunk(Paged):
         self.positions = array(KEYS)
         self.numbers = array(_FACT_NUMBERS)  # index `facts`
         # Consecutive messages with equal metadata share one entry.
-        self.facts: list[Facts | None] = [None]
+        self.facts: list[DeadLetterInfo | None] = [None]
 
-    def append(self, key: int, position: int, facts: Facts | None) -> None:
+    def append(self, key: int, position: int, facts: DeadLetterInfo | None) -> None:
         """Add a record at the end."""
         number = 0
         if facts is not None:
@@ -145,7 +145,7 @@ class MoveRecords:
         for chunk in self._chunks:
             yield from chunk.keys
 
-    def add(self, key: int, position: int, facts: Facts | None) -> None:
+    def add(self, key: int, position: int, facts: DeadLetterInfo | None) -> None:
         """Record a message that moves in; `key` is above all others."""
         self._owner.changes()
         if not self._chunks or len(self._chunks[-1].keys) >= CHUNK_RECORDS:
@@ -212,7 +212,7 @@ class MoveRecords:
         chunk = self._chunks[number]
         return MoveRecord(chunk.positions[at], chunk.facts[chunk.numbers[at]])
 
-    def facts_of(self, position: int) -> Facts | None:
+    def facts_of(self, position: int) -> DeadLetterInfo | None:
         """Return the dead-letter metadata of the message at this position, or None if it has none."""
         record = self.get(self.key_of(position))
         return None if record is None else record.facts

@@ -6,7 +6,7 @@ from heapq import merge
 from msgspec import Struct
 
 from sybline.state_machine.commands import PositionRange
-from sybline.state_machine.queues.moves import Facts
+from sybline.state_machine.queues.moves import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 
@@ -27,7 +27,7 @@ class Peeked(Struct, frozen=True):
     delivery_count: int  # failed attempts
     acquired_count: int  # leases granted
     entered_ms: int  # log time, to the second
-    facts: Facts | None  # The dead-letter metadata, if any.
+    facts: DeadLetterInfo | None  # The dead-letter metadata, if any.
     holder: bytes  # The consumer that leases it, or b"".
 
 

@@ -15,7 +15,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.replies import AnyReply, Enqueued, KeyRefused, PartlyEnqueued, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.state import State
 from sybline.util.binary import NUMBERS, column_from
@@ -57,14 +57,14 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         return refused
     _check_runs(command)
     if command.idempotency_key:
-        earlier = reply_to_repeat(state, command)
+        earlier = reply_to_duplicate(state, command)
         if earlier is not None:
             return earlier
     keys = state.routing.keys
     if any(key not in keys for key in command.routing_keys):
         unknown = [key for key in command.routing_keys if key not in keys]
-        return Refused(Reason.KEY_NOT_FOUND, unknown[0], tuple(unknown[:_KEYS_NAMED_MAX]))
-    refused = refuse_runs(_count_runs(state, command))
+        return Rejected(Reason.KEY_NOT_FOUND, unknown[0], tuple(unknown[:_KEYS_NAMED_MAX]))
+    refused = check_run_count(_count_runs(state, command))
     if refused is not None:
         return refused
     loads = _loads(state, command)
@@ -90,7 +90,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         if last and command.sequence <= last:
             return state.producers.reply_to(user, producer, command.sequence)
         if command.after != last:
-            return Refused(Reason.FRAME_MISSING, values=(last, command.after))
+            return Rejected(Reason.FRAME_MISSING, values=(last, command.after))
     rejections = _reject_keys(state, command, parts)
 
     def change() -> AnyReply:
@@ -126,13 +126,13 @@ def _read_parts(command: EnqueueFrame) -> list[_Part]:
     return parts
 
 
-def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) -> dict[int, KeyRefused]:
+def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) -> dict[int, KeyRejected]:
     """Return the rejections of a frame, by routing key number.
 
     The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
     that batches many callers, however often they retry.
     """
-    rejections: dict[int, KeyRefused] = {}
+    rejections: dict[int, KeyRejected] = {}
     messages: dict[int, int] = defaultdict(int)  # These three are per key.
     body_bytes: dict[int, int] = defaultdict(int)
     runs: dict[int, int] = defaultdict(int)
@@ -147,9 +147,9 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) ->
         refused = _check_key(state, command.caller, key)
         queues = state.routing.keys.get(key) or ()
         stored_runs += runs[number] * len(queues)
-        refused = refused or refuse_runs(stored_runs)
+        refused = refused or check_run_count(stored_runs)
         if refused is not None:
-            rejections[number] = KeyRefused(number, refused)
+            rejections[number] = KeyRejected(number, refused)
             continue
         for queue in queues:
             loads.setdefault(queue, _Load()).add(messages[number], body_bytes[number])
@@ -171,7 +171,7 @@ def _single_sizes(number: int, parts: Iterable[_Part]) -> Iterator[tuple[int, in
             yield from ((1, size_bytes) for size_bytes in own_sizes)
 
 
-def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _Load]) -> KeyRefused:
+def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _Load]) -> KeyRejected:
     """Accept as many leading messages of a key as fit all its queues, and reject the rest."""
     stored = 0
     for messages, size_bytes in sizes:
@@ -181,7 +181,7 @@ def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _
         stored += fits
         if fits < messages:
             refused = next(filter(None, (_full(queue, load, size_bytes) for queue, load in loads.items())))
-            return KeyRefused(number, refused, stored)
+            return KeyRejected(number, refused, stored)
     raise AssertionError("all messages of the key have room")
 
 
@@ -194,17 +194,17 @@ def _room(queue: Queue, load: _Load, size_bytes: int) -> int:
     return max(0, room)
 
 
-def _full(queue: Queue, load: _Load, size_bytes: int) -> Refused | None:
+def _full(queue: Queue, load: _Load, size_bytes: int) -> Rejected | None:
     """Return why the queue cannot take one more message besides the load, or None if it can."""
     config = queue.config
     if queue.total + load.messages >= config.size:
-        return Refused(Reason.QUEUE_FULL, queue.name, (config.size, queue.total + load.messages, 1))
+        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, queue.total + load.messages, 1))
     if config.max_bytes and queue.bytes + load.bytes + size_bytes > config.max_bytes:
-        return Refused(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes + load.bytes, size_bytes))
+        return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes + load.bytes, size_bytes))
     return None
 
 
-def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRefused]) -> None:
+def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRejected]) -> None:
     """Count the messages rejected by full queues, which shows an operator that a queue is too small."""
     messages = Counter[int]()
     for run in command.runs:
@@ -217,27 +217,27 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
             queue.count_rejected(refused.reason.value, messages[number] - key.stored, state.now_ms)
 
 
-def _check_key(state: State, caller: Caller, key: str) -> Refused | None:
+def _check_key(state: State, caller: Caller, key: str) -> Rejected | None:
     refused = authorise(state, caller, Action.SUBMIT_BATCHED_MESSAGES, (key,))
     if refused is not None:
         return refused
     queues = state.routing.keys.get(key)
     if queues is None:
-        return Refused(Reason.KEY_NOT_FOUND, key, (key,))
+        return Rejected(Reason.KEY_NOT_FOUND, key, (key,))
     for queue in queues:
         if not may_produce(state, queue, caller.user):
             return forbidden(Action.SUBMIT_BATCHED_MESSAGES, queue.name)
     return None
 
 
-def refuse_runs(runs: int) -> Refused | None:
+def check_run_count(runs: int) -> Rejected | None:
     """Return a rejection if a batch has too many runs.
 
     The API checks first, counting each run once. Apply counts it once for each queue that it enters.
     """
     if runs <= limits.PUBLISHED_RUNS_MAX:
         return None
-    return Refused(Reason.BATCH_TOO_MIXED, values=(runs, limits.PUBLISHED_RUNS_MAX))
+    return Rejected(Reason.BATCH_TOO_MIXED, values=(runs, limits.PUBLISHED_RUNS_MAX))
 
 
 def _check_runs(command: Enqueue) -> None:
@@ -254,7 +254,7 @@ def _check_runs(command: Enqueue) -> None:
         raise ValueError("runs and bodies differ")
 
 
-def reply_to_repeat(state: State, command: Enqueue) -> AnyReply | None:
+def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
     """Return the reply to a publish whose idempotency key is a duplicate or unusable, or None if the key is new."""
     found = state.idempotency.find(command.caller.user, command.idempotency_key, command.digest, state.now_ms)
     return Enqueued(found, duplicate=True) if isinstance(found, int) else found
@@ -279,18 +279,18 @@ def _loads(state: State, command: Enqueue) -> dict[Queue, _Load]:
     return loads
 
 
-def _no_room(queue: Queue, load: _Load) -> Refused | None:
+def _no_room(queue: Queue, load: _Load) -> Rejected | None:
     config = queue.config
     if queue.total + load.messages > config.size:
         if load.messages > config.size:
-            return Refused(Reason.BATCH_NEVER_FITS, queue.name, (config.size, load.messages))
-        return Refused(Reason.QUEUE_FULL, queue.name, (config.size, queue.total, load.messages))
+            return Rejected(Reason.BATCH_NEVER_FITS, queue.name, (config.size, load.messages))
+        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, queue.total, load.messages))
     if config.max_bytes and queue.bytes + load.bytes > config.max_bytes:
-        return Refused(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes, load.bytes))
+        return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes, load.bytes))
     return None
 
 
-def _count_rejection(state: State, queue: Queue, load: _Load, refused: Refused) -> Effect:
+def _count_rejection(state: State, queue: Queue, load: _Load, refused: Rejected) -> Effect:
     """Return an effect that counts the rejection, which shows an operator that the queue is too small."""
 
     def change() -> AnyReply:

@@ -2,8 +2,8 @@
 
 from sybline.client.listing import Calling, list_all
 from sybline.definitions.changes import ChangePlan, compare
-from sybline.definitions.model import SECTIONS, BadDefinitions, Definitions, define
-from sybline.definitions.rehearsal import rehearse
+from sybline.definitions.dry_run import dry_run_changes
+from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, define
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 
@@ -21,10 +21,10 @@ def check_not_empty(where: str, wanted: Definitions) -> None:
     """Reject definitions without any section, such as the file that a failed export leaves.
 
     Raises:
-        BadDefinitions: they have none.
+        InvalidDefinitions: they have none.
     """
     if not wanted.sections:
-        raise BadDefinitions(f"{where}: is empty; it needs at least one of the sections {', '.join(SECTIONS)}")
+        raise InvalidDefinitions(f"{where}: is empty; it needs at least one of the sections {', '.join(SECTIONS)}")
 
 
 async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_dry_run: bool = False) -> ChangePlan:
@@ -37,10 +37,10 @@ async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_d
         is_dry_run: The caller will not make the changes, so its permissions do not matter.
 
     Raises:
-        BadDefinitions: the cluster would reject a change, or the caller may not make it.
+        InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     current = await fetch_definitions(call)
     plan = compare(current, wanted, delete=delete, caller=me.username)
-    await rehearse(current, plan.changes, caller=None if is_dry_run else me.username)
+    await dry_run_changes(current, plan.changes, caller=None if is_dry_run else me.username)
     return plan

@@ -10,8 +10,8 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.expiring_table import ExpiringTable
 from sybline.state_machine.replies import AnyReply, Enqueued
 from sybline.state_machine.versions import Stored
 

@@ -22,9 +22,9 @@ from sybline.state_machine.commands import (
     SetPassword,
     UnassignRole,
 )
+from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.repeats.operations import Operation
-from sybline.state_machine.replies import AnyReply, Done, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
 _ALREADY = Done(changed=False)
@@ -61,9 +61,9 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         is_same = command.same_as_epoch == existing.epoch
         if is_same and _is_duplicate(state, command.caller, operation):
             return _ALREADY
-        return Refused(Reason.USER_EXISTS, command.username)
+        return Rejected(Reason.USER_EXISTS, command.username)
     if len(state.accounts) >= limits.USERS_MAX:
-        return Refused(Reason.LIMIT, "users", (limits.USERS_MAX,))
+        return Rejected(Reason.LIMIT, "users", (limits.USERS_MAX,))
 
     def change() -> AnyReply:
         state.accounts.add_user(command.username, command.password, meta.index)
@@ -85,13 +85,13 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
     if user is None:
         if _is_duplicate(state, command.caller, operation):
             return _ALREADY
-        return Refused(Reason.USER_NOT_FOUND, command.username)
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
     if roles.ROOT in user.roles and not _is_root(state, command.caller):
         return forbidden(Action.DELETE_USER, command.username)
     if len(state.accounts) == 1:
-        return Refused(Reason.LAST_USER)
+        return Rejected(Reason.LAST_USER)
     if state.accounts.is_last_root(user):
-        return Refused(Reason.LAST_ROOT)
+        return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
         login.end_all(state, user.name)
@@ -119,9 +119,9 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
     operation = (Action.CHANGE_PASSWORD.value,)
     user = state.accounts.user(caller.user)
     if user is None or user.epoch != command.checked_epoch:
-        return Refused(Reason.INVALID_LOGIN)
+        return Rejected(Reason.INVALID_LOGIN)
     if command.already_current:
-        return _ALREADY if _is_duplicate(state, caller, operation) else Refused(Reason.INVALID_LOGIN)
+        return _ALREADY if _is_duplicate(state, caller, operation) else Rejected(Reason.INVALID_LOGIN)
 
     def change() -> AnyReply:
         state.accounts.set_password(user, command.password, meta.index)
@@ -140,7 +140,7 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
             return refused
     user = state.accounts.user(command.username)
     if user is None:
-        return Refused(Reason.USER_NOT_FOUND, command.username)
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
     if roles.ROOT in user.roles and not _is_root(state, command.caller):
         return forbidden(Action.CHANGE_PASSWORD, command.username)
 
@@ -175,9 +175,9 @@ def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decisio
     if existing is not None:
         if not existing.is_built_in and existing.raw == command.raw:
             return _ALREADY
-        return Refused(Reason.ROLE_EXISTS, command.name)
+        return Rejected(Reason.ROLE_EXISTS, command.name)
     if state.accounts.created_roles() >= limits.ROLES_MAX:
-        return Refused(Reason.LIMIT, "roles", (limits.ROLES_MAX,))
+        return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,))
     roles.check_permissions(command.permissions)
     role = Role(command.name, command.raw, command.permissions)
 
@@ -202,7 +202,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
             state, meta, CreateRole(command.caller, command.name, command.raw, command.permissions)
         )
     if existing.is_built_in:
-        return Refused(Reason.ROLE_BUILT_IN, command.name)
+        return Rejected(Reason.ROLE_BUILT_IN, command.name)
     if existing.permissions == command.permissions:
         return _ALREADY
     if existing.user_count:
@@ -212,7 +212,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
     roles.check_permissions(command.permissions)
     role = Role(command.name, command.raw, command.permissions)
     if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out(role):
-        return Refused(Reason.LAST_ROOT)
+        return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
         state.accounts.replace_role(role)
@@ -231,11 +231,11 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
     if role is None:
         if _is_duplicate(state, command.caller, operation):
             return _ALREADY
-        return Refused(Reason.ROLE_NOT_FOUND, command.name)
+        return Rejected(Reason.ROLE_NOT_FOUND, command.name)
     if role.is_built_in:
-        return Refused(Reason.ROLE_BUILT_IN, command.name)
+        return Rejected(Reason.ROLE_BUILT_IN, command.name)
     if role.user_count:
-        return Refused(Reason.ROLE_ASSIGNED, command.name)
+        return Rejected(Reason.ROLE_ASSIGNED, command.name)
 
     def change() -> AnyReply:
         state.accounts.remove_role(role)
@@ -254,16 +254,16 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
     accounts = state.accounts
     user = accounts.user(command.username)
     if user is None:
-        return Refused(Reason.USER_NOT_FOUND, command.username)
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
     role = accounts.role(command.role)
     if role is None:
-        return Refused(Reason.ROLE_NOT_FOUND, command.role)
+        return Rejected(Reason.ROLE_NOT_FOUND, command.role)
     if role.name in user.roles:
         return _ALREADY
     if role.denies(Action.UNASSIGN_ROLE) and accounts.is_last_root(user):
-        return Refused(Reason.LAST_ROOT)
+        return Rejected(Reason.LAST_ROOT)
     if len(user.roles) >= limits.ROLES_PER_USER_MAX:
-        return Refused(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
+        return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
 
     def change() -> AnyReply:
         accounts.assign(user, role)
@@ -284,13 +284,13 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
     if not is_assigned and _is_duplicate(state, command.caller, operation):
         return _ALREADY
     if user is None:
-        return Refused(Reason.USER_NOT_FOUND, command.username)
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
     if role is None:
-        return Refused(Reason.ROLE_NOT_FOUND, command.role)
+        return Rejected(Reason.ROLE_NOT_FOUND, command.role)
     if not is_assigned:
-        return Refused(Reason.ROLE_NOT_ASSIGNED, command.role, (command.username,))
+        return Rejected(Reason.ROLE_NOT_ASSIGNED, command.role, (command.username,))
     if command.role == roles.ROOT and accounts.is_last_root(user):
-        return Refused(Reason.LAST_ROOT)
+        return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
         accounts.unassign(user, role)
@@ -300,7 +300,7 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
     return change
 
 
-def _authorise_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Refused | None:
+def _authorise_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Rejected | None:
     refused = authorise(state, command.caller, action, ())
     if refused is not None:
         return refused

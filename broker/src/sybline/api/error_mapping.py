@@ -15,7 +15,7 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
     status_pb2,
 )
 
-from sybline.api.error_texts import CallError, Word, escape, no_leader, no_session, refuse, strip_traceback
+from sybline.api.errors import CallError, Word, call_error, escape, no_leader, no_session, strip_traceback
 from sybline.errors import (
     Behind,
     DeadlinePassed,
@@ -27,16 +27,16 @@ from sybline.errors import (
     Overloaded,
     SyblineError,
 )
-from sybline.membership.configuration import ChangeReason, ChangeRefused
-from sybline.state_machine.replies import Reason, Refused, SettleFailure
+from sybline.membership.configuration import ChangeReason, ChangeRejected
+from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
 _RETRY_AFTER_S: Final = 1.0  # The retry delay after a transient failure.
-_Mapper = Callable[[Refused], CallError]
+_Mapper = Callable[[Rejected], CallError]
 
 
 # --- the state machine ---
-def refusal(refused: Refused) -> CallError:
+def rejection_error(refused: Rejected) -> CallError:
     """Return the error for a command that the state machine rejected."""
     return _MAPPERS[refused.reason](refused)
 
@@ -45,24 +45,24 @@ def forbidden(action: str, entity: str) -> CallError:
     """Return the permission error. It names the action and resource, but does not reveal what exists (A-2)."""
     on = (entity,) if entity else ()
     text = "does not have permission to perform action {}" + " on {}" * len(on)
-    return refuse("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", facts={"action": action})
+    return call_error("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", facts={"action": action})
 
 
 def invalid_login() -> CallError:
     """Return the error that an unknown user and a wrong password share (U-5)."""
-    return refuse("UNAUTHENTICATED", "invalid login details", reason="INVALID_LOGIN")
+    return call_error("UNAUTHENTICATED", "invalid login details", reason="INVALID_LOGIN")
 
 
 def no_users_yet() -> CallError:
     """Return the retryable error for a login before the first administrator exists."""
     text = "the first administrator is not created yet, nothing was done"
-    return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
+    return call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
 
 
 def other_users_password() -> CallError:
     """Return the error for ChangePassword with another user's name."""
     text = "password of another user cannot be changed"
-    return refuse("PERMISSION_DENIED", text, reason="OTHER_USERS_PASSWORD")
+    return call_error("PERMISSION_DENIED", text, reason="OTHER_USERS_PASSWORD")
 
 
 def pepper_differs() -> CallError:
@@ -71,42 +71,42 @@ def pepper_differs() -> CallError:
         "the password hash was made with another pepper: only a cluster that was started with the same "
         "passwords.pepper can take it"
     )
-    return refuse("FAILED_PRECONDITION", text, reason="PEPPER_DIFFERS")
+    return call_error("FAILED_PRECONDITION", text, reason="PEPPER_DIFFERS")
 
 
 def queue_not_found(queue: str) -> CallError:
     """Return the error for an unknown queue."""
-    return refuse("NOT_FOUND", "queue does not exist: {}", queue, reason=Reason.QUEUE_NOT_FOUND.name)
+    return call_error("NOT_FOUND", "queue does not exist: {}", queue, reason=Reason.QUEUE_NOT_FOUND.name)
 
 
 def user_exists() -> CallError:
     """Return the error for CreateUser with a name that is taken."""
-    return refuse("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
+    return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
 
-def _frame_missing(refused: Refused) -> CallError:
+def _frame_missing(refused: Rejected) -> CallError:
     """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
     newest = refused.values[0]
     if not newest:
         text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
-        return refuse("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
+        return call_error("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
     text = "a frame of this producer is missing: open a stream again and send what is not confirmed"
-    return refuse("UNAVAILABLE", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
+    return call_error("UNAVAILABLE", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
 
 
 def ack_error(reason: Reason, message_id: str) -> CallError:
     """Return the error for an Ack or Nack of a message that the caller does not hold."""
     code, why = ("FAILED_PRECONDITION", ": lease lost") if reason is Reason.LEASE_LOST else ("NOT_FOUND", "")
-    return refuse(code, "could not find item with id: {}" + why, Word(escape(message_id)), reason=reason.name)
+    return call_error(code, "could not find item with id: {}" + why, Word(escape(message_id)), reason=reason.name)
 
 
-def batch_ack_error(failures: Iterable[SettleFailure], first_ids: Sequence[str], asked: int) -> CallError:
+def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], asked: int) -> CallError:
     """Return the error for a partly failed BatchAck or BatchNack: the first ids, and counts by reason (B-4)."""
     counts: Counter[str] = Counter()
     for failure in failures:
         counts[failure.reason.name] += failure.count
     shown = ", ".join("{}" for _ in first_ids)
-    return refuse(
+    return call_error(
         "FAILED_PRECONDITION",
         "{} of {} ids could not be settled: " + shown,
         counts.total(),
@@ -119,18 +119,18 @@ def batch_ack_error(failures: Iterable[SettleFailure], first_ids: Sequence[str],
 
 def unknown_user_named(name: str) -> CallError:
     """Return the error for an unknown user in AssignRole and UnassignRole. DeleteUser has its own text."""
-    return refuse("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
+    return call_error("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
 
-def _key_not_found(refused: Refused) -> CallError:
+def _key_not_found(refused: Rejected) -> CallError:
     keys: Sequence[str | int] = refused.values or (refused.subject,)
     template = "routing key does not exist: " + ", ".join("{}" for _ in keys)
-    return refuse("NOT_FOUND", template, *keys, reason=refused.reason.name)
+    return call_error("NOT_FOUND", template, *keys, reason=refused.reason.name)
 
 
-def _queue_exists(refused: Refused) -> CallError:
+def _queue_exists(refused: Rejected) -> CallError:
     what, present, asked = refused.values
-    return refuse(
+    return call_error(
         "ALREADY_EXISTS",
         "failed to create new queue: {} exists with {} {}, asked for {}",
         refused.subject,
@@ -150,9 +150,9 @@ def _value(what: str | int, value: str | int) -> str | int:
 def _full_of(unit: str) -> _Mapper:
     """Return the mapper for a queue that has reached its limit of messages or bytes."""
 
-    def build(refused: Refused) -> CallError:
+    def build(refused: Rejected) -> CallError:
         most, present, asked = refused.values
-        return refuse(
+        return call_error(
             "RESOURCE_EXHAUSTED",
             "queue is full: {} holds {} of {} {}, asked for {} more",
             refused.subject,
@@ -168,19 +168,19 @@ def _full_of(unit: str) -> _Mapper:
     return build
 
 
-def _bytes_full(refused: Refused) -> CallError:
+def _bytes_full(refused: Rejected) -> CallError:
     """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
     most, _, asked = refused.values
     if int(asked) <= int(most):
         return _full_of("bytes")(refused)
     text = "messages of {} bytes exceed the size of queue {}, which is {} bytes"
     facts = {"queue": refused.subject}
-    return refuse("FAILED_PRECONDITION", text, asked, refused.subject, most, reason="BATCH_NEVER_FITS", facts=facts)
+    return call_error("FAILED_PRECONDITION", text, asked, refused.subject, most, reason="BATCH_NEVER_FITS", facts=facts)
 
 
-def _limit(refused: Refused) -> CallError:
+def _limit(refused: Rejected) -> CallError:
     (most,) = refused.values
-    return refuse(
+    return call_error(
         "RESOURCE_EXHAUSTED",
         "number of {} has reached the limit of {}",
         Word(refused.subject),
@@ -190,22 +190,22 @@ def _limit(refused: Refused) -> CallError:
     )
 
 
-def _internal(refused: Refused) -> CallError:
+def _internal(refused: Rejected) -> CallError:
     text = "internal error while applying the command: {}"
-    return refuse("INTERNAL", text, Word(refused.subject), reason="INTERNAL")
+    return call_error("INTERNAL", text, Word(refused.subject), reason="INTERNAL")
 
 
 def outcome_unknown() -> CallError:
     """Return the error for a command that may or may not have been applied (C-3)."""
-    return refuse("UNKNOWN", "the outcome of the call is unknown", reason="OUTCOME_UNKNOWN")
+    return call_error("UNKNOWN", "the outcome of the call is unknown", reason="OUTCOME_UNKNOWN")
 
 
 def _text(code: str, template: str) -> _Mapper:
     """Return the mapper for a template with the rejection's subject as `{0}` and its values as `{1}`, `{2}`, …"""
-    return lambda refused: refuse(code, template, refused.subject, *refused.values, reason=refused.reason.name)
+    return lambda refused: call_error(code, template, refused.subject, *refused.values, reason=refused.reason.name)
 
 
-def _denied(refused: Refused) -> CallError:
+def _denied(refused: Rejected) -> CallError:
     action = str(refused.values[0]) if refused.values else ""
     return forbidden(action, refused.subject)
 
@@ -271,9 +271,9 @@ _CHANGE_CODES: Final[dict[ChangeReason, str]] = {
 _TRANSIENT_CHANGE_REASONS: Final = (ChangeReason.PENDING, ChangeReason.NOT_CAUGHT_UP)
 
 
-def change_error(refused: ChangeRefused, member: int = 0) -> CallError:
+def change_error(refused: ChangeRejected, member: int = 0) -> CallError:
     """Return the error for a rejected membership change. `member` is 0 if its id is unknown."""
-    return refuse(
+    return call_error(
         _CHANGE_CODES[refused.reason],
         "{}",
         _one_line(refused.text),
@@ -286,18 +286,18 @@ def change_error(refused: ChangeRefused, member: int = 0) -> CallError:
 def unknown_member(member: int) -> CallError:
     """Return the error for a member that is not in the configuration."""
     text = "there is no member {} in the cluster"
-    return refuse("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
+    return call_error("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
 
 
 def not_a_voter(member: int) -> CallError:
     """Return the error for a leadership transfer to a learner."""
     text = "member {} is a learner and cannot lead: promote it first"
-    return refuse("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
+    return call_error("FAILED_PRECONDITION", text, member, reason="NOT_A_VOTER")
 
 
 def not_transferred(leader: int) -> CallError:
     """Return the error for a leadership transfer after which `leader` is still the leader."""
-    return refuse(
+    return call_error(
         "FAILED_PRECONDITION",
         "leadership did not move away from member {} in time: no other voter was ready to lead",
         leader,
@@ -308,7 +308,9 @@ def not_transferred(leader: int) -> CallError:
 
 def unreachable(address: str, why: str) -> CallError:
     """Return the error for AddMember when no member at the address proves its identity."""
-    return refuse("FAILED_PRECONDITION", "no member answers at {}: {}", address, _one_line(why), reason="UNREACHABLE")
+    return call_error(
+        "FAILED_PRECONDITION", "no member answers at {}: {}", address, _one_line(why), reason="UNREACHABLE"
+    )
 
 
 def foreign_member(address: str) -> CallError:
@@ -317,13 +319,13 @@ def foreign_member(address: str) -> CallError:
         "the member at {} belongs to another cluster: give it an empty data directory, and start it without "
         "member.bootstrap"
     )
-    return refuse("FAILED_PRECONDITION", text, address, reason="STRANGER")
+    return call_error("FAILED_PRECONDITION", text, address, reason="STRANGER")
 
 
 def too_old(address: str, state_version: int) -> CallError:
     """Return the error for AddMember when the member does not support the cluster's state version."""
     text = "the member at {} runs a version of Sybline that is too old for this cluster, whose state version is {}"
-    return refuse("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
+    return call_error("FAILED_PRECONDITION", text, address, state_version, reason="MEMBERS_TOO_OLD")
 
 
 def _one_line(text: str) -> Word:
@@ -382,9 +384,9 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
         return no_leader()
     if isinstance(error, Behind):
         text = "this member is behind the leader, retry or ask another one"
-        return refuse(error.status, text, reason="BEHIND", retry_after_s=_RETRY_AFTER_S)
+        return call_error(error.status, text, reason="BEHIND", retry_after_s=_RETRY_AFTER_S)
     if isinstance(error, DiskFull):
-        return refuse(
+        return call_error(
             error.status,
             "disk is full on member {}, nothing was done",
             error.member,
@@ -393,7 +395,7 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
             facts={"member": error.member},
         )
     if isinstance(error, Overloaded):
-        return refuse(
+        return call_error(
             error.status,
             "limit reached: {}, retry in {} s",
             Word(error.limit),
@@ -404,13 +406,13 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
         )
     if isinstance(error, MembersTooOld):
         text = "all members have to know this call first, nothing was done: {}"
-        return refuse(error.status, text, Word(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S)
+        return call_error(error.status, text, Word(str(error)), reason="MEMBERS_TOO_OLD", retry_after_s=_UPGRADE_S)
     if isinstance(error, DeadlinePassed):
         text = "the deadline passed, the outcome of the call is unknown"
-        return refuse(error.status, text, reason="OUTCOME_UNKNOWN")
+        return call_error(error.status, text, reason="OUTCOME_UNKNOWN")
     if isinstance(error, OutcomeUnknown):
         return outcome_unknown()
     if isinstance(error, NotProposed) and remaining_s <= _TIMER_S:
-        return refuse(error.status, "the deadline passed, nothing was done", reason="NOT_APPLIED")
+        return call_error(error.status, "the deadline passed, nothing was done", reason="NOT_APPLIED")
     text = "this member takes no more calls, nothing was done"
-    return refuse("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)
+    return call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=_RETRY_AFTER_S)

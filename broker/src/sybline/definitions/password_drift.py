@@ -13,8 +13,8 @@ from sybline import limits
 from sybline.auth.password_hash_text import read_password_hash
 from sybline.auth.passwords import PasswordHasher
 from sybline.definitions.file import read_password
-from sybline.definitions.model import BadDefinitions
-from sybline.definitions.takeover import DefinitionsFile
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.startup import DefinitionsFile
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import PasswordHash
 from sybline.state_machine.machine import StateMachine
@@ -24,7 +24,7 @@ log = structlog.get_logger(__name__)
 LOOK_S: Final = 10.0  # how often the leader reads the files
 
 
-class GivenPasswords:
+class PasswordDriftCheck:
     """Compares the passwords in a member's definitions with the current ones, while the member is the leader."""
 
     def __init__(
@@ -62,7 +62,7 @@ class GivenPasswords:
                 if file := defined.get("password_file"):
                     password = await asyncio.to_thread(read_password, definitions.path, user, file)
                     is_same = await self._is_current_password(user, password)
-            except BadDefinitions as error:
+            except InvalidDefinitions as error:
                 found.append(f"{error}; no member would start with this file")
             except SyblineError as error:  # the hasher is busy with logins; the next check retries
                 log.info("password_file_not_compared", user=user, error=str(error))

@@ -21,7 +21,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters, leasing, peeking
 from sybline.state_machine.queues.queue import Queue, QueueConfig
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Refused
+from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
 
 _NO_RETRY_LIMIT = -1
@@ -39,10 +39,10 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
         return _compare(existing, config, command.routing_key)
     letters = state.queues.get(command.name + limits.DEAD_LETTER_SUFFIX)
     if command.dead_letter and letters is not None and letters.dead_letter_of != command.name:
-        return Refused(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
+        return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
     added = 1 + (command.dead_letter and letters is None)
     if len(state.queues) + added > limits.QUEUES_MAX:
-        return Refused(Reason.LIMIT, "queues", (limits.QUEUES_MAX,))
+        return Rejected(Reason.LIMIT, "queues", (limits.QUEUES_MAX,))
     refused = _check_binding_limits(state, command.routing_key)
     if refused is not None:
         return refused
@@ -64,10 +64,10 @@ def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> AnyReply
     )
     for field, old, new in fields:
         if old != new:
-            return Refused(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
+            return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
     if routing_key not in existing.keys:
         bound = min(existing.keys, default="")
-        return Refused(Reason.QUEUE_EXISTS, existing.name, ("routingKey", bound, routing_key))
+        return Rejected(Reason.QUEUE_EXISTS, existing.name, ("routingKey", bound, routing_key))
     return Done(changed=False)
 
 
@@ -98,7 +98,7 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     retry_limit = _NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
     config = QueueConfig(command.size, retry_limit, queue.config.dead_letter, command.max_bytes)
     if config == queue.config:
@@ -123,7 +123,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
     if queue is None:
         return Done(changed=False)
     if queue.owner is not None:
-        return Refused(Reason.DEAD_LETTER_OWNED, queue.name, (queue.owner.name,))
+        return Rejected(Reason.DEAD_LETTER_OWNED, queue.name, (queue.owner.name,))
 
     def change() -> AnyReply:
         letters = queue.dead_letters
@@ -152,7 +152,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if command.positions:
         return lambda: _purge_some(state, queue, command.positions)
     stay = 0 if command.include_leased else queue.leased.messages
@@ -193,12 +193,12 @@ def _remove_unleased(state: State, queue: Queue) -> None:
 
 
 # --- bindings ---
-def _check_binding_limits(state: State, key: str) -> Refused | None:
+def _check_binding_limits(state: State, key: str) -> Rejected | None:
     """Return the rejection if another binding for this key would exceed a limit, or else None."""
     if state.routing.bindings >= limits.BINDINGS_MAX:
-        return Refused(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
+        return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
     if len(state.routing.keys.get(key) or ()) >= limits.QUEUES_PER_KEY_MAX:
-        return Refused(Reason.LIMIT, "queues of a routing key", (limits.QUEUES_PER_KEY_MAX,))
+        return Rejected(Reason.LIMIT, "queues of a routing key", (limits.QUEUES_PER_KEY_MAX,))
     return None
 
 
@@ -209,7 +209,7 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key in queue.keys:
         return Done(changed=False)
     refused = _check_binding_limits(state, command.routing_key)
@@ -230,11 +230,11 @@ def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key not in queue.keys:
         return Done(changed=False)
     if len(queue.keys) == 1 and not queue.dead_letter_of:
-        return Refused(Reason.LAST_BINDING, queue.name)
+        return Rejected(Reason.LAST_BINDING, queue.name)
 
     def change() -> AnyReply:
         state.routing.unbind(command.routing_key, queue)
@@ -251,9 +251,9 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
         return refused
     queue = state.queues.get(command.queue)
     if queue is None:
-        return Refused(Reason.QUEUE_NOT_FOUND, command.queue)
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if max(len(command.producers), len(command.consumers)) > limits.ACCESS_LIST_ENTRIES_MAX:
-        return Refused(Reason.LIMIT, "entries of an access list", (limits.ACCESS_LIST_ENTRIES_MAX,))
+        return Rejected(Reason.LIMIT, "entries of an access list", (limits.ACCESS_LIST_ENTRIES_MAX,))
     producers, consumers = _restriction(command.producers), _restriction(command.consumers)
     if (producers, consumers) == (queue.producers, queue.consumers):
         return Done(changed=False)

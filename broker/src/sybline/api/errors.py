@@ -33,7 +33,7 @@ class Word(str):
 
 
 class CallError(Exception):
-    """An error for the client, with a gRPC status. Build it with `refuse`, which sanitizes the text."""
+    """An error for the client, with a gRPC status. Build it with `call_error`, which sanitizes the text."""
 
     def __init__(self, code: str, text: str, reason: str) -> None:
         super().__init__(f"{code}: {text}")
@@ -45,7 +45,7 @@ class CallError(Exception):
         self.facts: Mapping[str, str] = {}  # The metadata of ErrorInfo.
 
 
-def refuse(
+def call_error(
     code: str,
     template: str,
     *values: str | int,

@@ -3,20 +3,20 @@
 from typing import Any
 
 from sybline import limits
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.auth.tokens import new_token
 from sybline.client.retries import Failure
 from sybline.errors import SyblineError
-from sybline.rest.calls import Answering, find_method
+from sybline.rest.calls import Dispatch, find_method
 
 
-class OwnClient:
+class InProcessClient:
     """Calls the API of a member in the same process."""
 
-    def __init__(self, answering: Answering, *, source: str) -> None:
+    def __init__(self, dispatch: Dispatch, *, source: str) -> None:
         """`source` stands for the caller's address in the audit log. Open a session with the `token` first."""
         self.token = new_token()
-        self._answering = answering
+        self._dispatch = dispatch
         self._source = source
 
     async def call(self, method: str, request: Any) -> Any:
@@ -28,11 +28,11 @@ class OwnClient:
         """
         service, _, name = method.rpartition(".")
         found = find_method(service or "Admin", name)
-        response = await self._answering(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
+        response = await self._dispatch(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
         if isinstance(response, CallError):
             failure = Failure(response.code, response.reason, has_retry_delay=response.retry_after_s is not None)
             raise SyblineError(response.text) if failure.is_transient else response
-        return found.answer.FromString(response)
+        return found.response.FromString(response)
 
 
 class _OwnCall:

@@ -14,17 +14,17 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.api.error_texts import CallError
+from sybline.api.errors import CallError
 from sybline.auth.tokens import hash_token, new_consumer
-from sybline.config.common import SettingsInForce
-from sybline.definitions.applying import plan_changes
+from sybline.config.common import EffectiveSettings
 from sybline.definitions.file import parse_definitions, read_bytes
-from sybline.definitions.model import BadDefinitions, Definitions
-from sybline.definitions.own_client import OwnClient
+from sybline.definitions.in_process_client import InProcessClient
+from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.planning import plan_changes
 from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
-from sybline.rest.calls import Answering
+from sybline.rest.calls import Dispatch
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession
@@ -51,7 +51,7 @@ def load_definitions(path: Path | None) -> DefinitionsFile | None:
     """Return a member's validated definitions file, or None if it has none.
 
     Raises:
-        BadDefinitions: it cannot be read, or no cluster would accept it.
+        InvalidDefinitions: it cannot be read, or no cluster would accept it.
     """
     if path is None:
         return None
@@ -61,7 +61,7 @@ def load_definitions(path: Path | None) -> DefinitionsFile | None:
     return DefinitionsFile(path, hashlib.sha256(content).hexdigest(), wanted)
 
 
-class Takeover:
+class ConfigurationApplier:
     """Applies this member's configuration to the cluster while the member is the leader."""
 
     def __init__(
@@ -69,16 +69,16 @@ class Takeover:
         log: ReplicatedLog,
         *,
         machine: Callable[[], StateMachine],
-        settings: SettingsInForce,
+        settings: EffectiveSettings,
         definitions: DefinitionsFile | None,
-        answering: Answering,
+        dispatch: Dispatch,
     ) -> None:
-        """`answering` carries out calls of the API on this member."""
+        """`dispatch` carries out calls of the API on this member."""
         self._log = log
         self._machine = machine
         self._settings = settings
         self._definitions = definitions
-        self._answering = answering
+        self._dispatch = dispatch
         self._last_error = ""  # why the last attempt to apply the file failed
         self._next_try_s = 0.0  # on the clock of the loop
 
@@ -127,7 +127,7 @@ class Takeover:
             log.warning("definitions_file_empty", path=str(file.path))
         try:
             made = await self._apply_changes(file.wanted)
-        except (BadDefinitions, CallError) as error:
+        except (InvalidDefinitions, CallError) as error:
             problem = error.text if isinstance(error, CallError) else str(error)
             if problem != self._last_error:
                 log.error("definitions_not_applied", path=str(file.path), reason=problem)  # noqa: TRY400 - its text says all
@@ -140,7 +140,7 @@ class Takeover:
 
     async def _apply_changes(self, wanted: Definitions) -> list[str]:
         """Make the cluster match the definitions, and return the changes."""
-        client = OwnClient(self._answering, source=_KEY)
+        client = InProcessClient(self._dispatch, source=_KEY)
         caller = await self._open_session(client.token)
         try:
             plan = await plan_changes(client.call, wanted, delete=False)
@@ -148,7 +148,7 @@ class Takeover:
                 try:
                     await client.call(change.method, change.request)
                 except CallError as error:
-                    raise BadDefinitions(f"{change.action}: {error.text}") from error
+                    raise InvalidDefinitions(f"{change.action}: {error.text}") from error
             if plan.warnings:
                 log.warning("definitions_warnings", warnings=plan.warnings)
             return [change.text for change in plan.changes]
@@ -165,5 +165,5 @@ class Takeover:
         command = OpenSession(user, credential.epoch, hash_token(token), new_consumer(), limits.TOKEN_MS_DEFAULT)
         reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         if not isinstance(reply, SessionOpened):
-            raise BadDefinitions(f"no session could be opened for user {user}: {reply}")
+            raise InvalidDefinitions(f"no session could be opened for user {user}: {reply}")
         return Caller(user, reply.consumer)

@@ -15,17 +15,17 @@ from sybline.api.admin.service import build_admin_services
 from sybline.api.bodies import BodyReader
 from sybline.api.context import CommonSetting, SettingSource
 from sybline.api.convert import MessageIds
-from sybline.api.dispatch import Edge
-from sybline.api.error_texts import CallError
+from sybline.api.dispatch import Dispatcher
+from sybline.api.errors import CallError
 from sybline.api.gate import Gate
-from sybline.api.in_memory import FixedSettings, build_lone_parts
+from sybline.api.in_memory import FixedSettings, build_in_memory_context
 from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.clock import SystemClock
 from sybline.definitions.changes import Change, compare
-from sybline.definitions.model import BadDefinitions, Definition, Definitions
-from sybline.definitions.own_client import OwnClient
+from sybline.definitions.in_process_client import InProcessClient
+from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
 from sybline.errors import MembersTooOld
 from sybline.queue_options import QueueOptions
 from sybline.replication.lone_log import LoneLog
@@ -52,13 +52,13 @@ _SETUP_USER: Final = " "  # populates the copy; no real user can have this name
 _PASSWORD: Final = PasswordHash("scrypt", bytes(16), 2, 1, 1, bytes(32))
 
 
-async def rehearse(current: Definitions, changes: Sequence[Change], *, caller: str | None) -> None:
+async def dry_run_changes(current: Definitions, changes: Sequence[Change], *, caller: str | None) -> None:
     """Apply the changes to a copy of a cluster with these definitions.
 
     They are made as the user `caller`, or as a user with the role ROOT if that is None.
 
     Raises:
-        BadDefinitions: a change would be rejected. The message names it.
+        InvalidDefinitions: a change would be rejected. The message names it.
     """
     if not changes:
         return
@@ -77,12 +77,12 @@ def _find_root(current: Definitions) -> str:
     return min(holders, key=holders.__getitem__)
 
 
-async def _apply_changes(client: OwnClient, changes: Iterable[Change]) -> None:
+async def _apply_changes(client: InProcessClient, changes: Iterable[Change]) -> None:
     for change in changes:
         try:
             await client.call(change.method, change.request)
         except CallError as error:
-            raise BadDefinitions(f"{change.action}: {error.text}; nothing was changed") from error
+            raise InvalidDefinitions(f"{change.action}: {error.text}; nothing was changed") from error
         await asyncio.sleep(0)  # these calls never suspend, and a leader has other work to do
 
 
@@ -94,11 +94,11 @@ class _Copy:
         clock = SystemClock()
         self._log = _Log(clock)
         self._hasher = _Hasher()
-        parts = build_lone_parts(self._log, clock, self._hasher, _Settings(current.settings))
+        parts = build_in_memory_context(self._log, clock, self._hasher, _Settings(current.settings))
         gate = Gate(parts)
-        self._edge = Edge(parts, gate)
+        self._dispatcher = Dispatcher(parts, gate)
         build_admin_services(
-            parts, gate, self._edge, BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""))
+            parts, gate, self._dispatcher, BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""))
         )
         self._log.apply(RaiseVersion(versions.KNOWN))
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
@@ -118,8 +118,8 @@ class _Copy:
             await _apply_changes(
                 setup_client, compare(made, replace(current, users=users), delete=False, caller=_SETUP_USER).changes
             )
-        except BadDefinitions as error:
-            raise BadDefinitions(
+        except InvalidDefinitions as error:
+            raise InvalidDefinitions(
                 f"no file can be tried out, because a copy refuses what the cluster has: {error}"
             ) from error
         self._hasher.pepper_ids = current.pepper_ids
@@ -139,9 +139,9 @@ class _Copy:
             self._log.apply(command)
         return {"routing_keys": [], **QueueOptions(max_messages=1).to_keys()}
 
-    def log_in(self, user: str) -> OwnClient:
+    def log_in(self, user: str) -> InProcessClient:
         """Return a client with a session of this user."""
-        client = OwnClient(self._edge.answer, source="rehearsal")
+        client = InProcessClient(self._dispatcher.dispatch, source="rehearsal")
         credential = self._log.machine.credential(user)
         assert credential is not None
         self._log.apply(

@@ -11,15 +11,15 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.expiring_table import ExpiringTable
-from sybline.state_machine.replies import AnyReply, CheckedOut, Reason, Refused, Settled
+from sybline.state_machine.replies import AckResult, AnyReply, CheckedOut, Reason, Rejected
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
 _PROCESSES_PER_PAGE: Final = 1
-_FORGOTTEN = Refused(Reason.REPLY_FORGOTTEN)
+_FORGOTTEN = Rejected(Reason.REPLY_FORGOTTEN)
 
 
 class ProcessRow(Stored, frozen=True):
@@ -74,7 +74,7 @@ class _ProcessReplies:
 def _weight(reply: AnyReply) -> int:
     if isinstance(reply, CheckedOut):
         return 1 + len(reply.deliveries)
-    if isinstance(reply, Settled):
+    if isinstance(reply, AckResult):
         return 1 + len(reply.failed)
     return 1
 

@@ -8,9 +8,9 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.pages import Table
-from sybline.state_machine.repeats.expiring_table import ExpiringTable
-from sybline.state_machine.replies import Reason, Refused
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.versions import Stored
 
 _SEPARATOR = "\0"  # no user name and no key contains it
@@ -45,14 +45,14 @@ class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
         # New keys expire last, because the window is fixed and log time never goes back.
         super().__init__(Table(_KEYS_PER_PAGE, _encode), _decoder.decode, _due_ms)
 
-    def find(self, user: str, key: str, digest: bytes, now_ms: int) -> int | Refused | None:
+    def find(self, user: str, key: str, digest: bytes, now_ms: int) -> int | Rejected | None:
         """Return the stored result for a key, None if the key is new, or a rejection if it cannot be used."""
         record = self.rows.get(user + _SEPARATOR + key)
         if record is None or record.expires_ms <= now_ms:
             if len(self.rows) >= limits.IDEMPOTENCY_KEYS_MAX:
-                return Refused(Reason.LIMIT, "idempotency keys", (limits.IDEMPOTENCY_KEYS_MAX,))
+                return Rejected(Reason.LIMIT, "idempotency keys", (limits.IDEMPOTENCY_KEYS_MAX,))
             return None
-        return record.answer if record.digest == digest else Refused(Reason.IDEMPOTENCY_CONFLICT, key)
+        return record.answer if record.digest == digest else Rejected(Reason.IDEMPOTENCY_CONFLICT, key)
 
     def store(self, user: str, key: str, digest: bytes, answer: int, now_ms: int) -> None:
         """Store the result of a request under a key, replacing any earlier one."""

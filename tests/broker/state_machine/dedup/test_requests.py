@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Checkout
-from sybline.state_machine.replies import Enqueued, Reason, Refused
+from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.replicas import Replicas, batch, reason_of
 
 ORIGIN = 9
@@ -60,14 +60,14 @@ def test_below_what_a_process_waits_for_nothing_is_applied_any_more(replicas: Re
     publish(replicas, 1)
     publish(replicas, 3, answered_below=3)
     for sequence in (1, 2):  # one that was applied and one that was not, which cannot be distinguished
-        assert publish(replicas, sequence) == Refused(Reason.REPLY_FORGOTTEN)
+        assert publish(replicas, sequence) == Rejected(Reason.REPLY_FORGOTTEN)
     assert replicas.counts("q") == (2, 0, 0)
 
 
 def test_answers_are_bounded_and_the_oldest_go_first(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_WEIGHT_MAX", 3)
     answers = [publish(replicas, sequence) for sequence in range(1, 6)]
-    assert publish(replicas, 2) == Refused(Reason.REPLY_FORGOTTEN)
+    assert publish(replicas, 2) == Rejected(Reason.REPLY_FORGOTTEN)
     assert publish(replicas, 3) == answers[2]
     assert replicas.counts("q") == (5, 0, 0)
 
