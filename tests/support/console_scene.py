@@ -11,6 +11,7 @@ import json
 import random
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from importlib.metadata import version
 
 from aiohttp import ClientSession, CookieJar
 from msgspec import structs
@@ -69,7 +70,11 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
         members = tuple(MemberInfo(n, f"shop-{n - 1}", f"shop-{n - 1}:2222", voter=True) for n in (1, 2, 3))
         api.log.configuration = structs.replace(api.log.configuration, members=members)
         api.facts = replace(
-            api.facts, log_bytes=734_000_000, disk_free_bytes=41_000_000_000, certificates=_certificates(days=63)
+            api.facts,
+            version=version("sybline"),
+            log_bytes=734_000_000,
+            disk_free_bytes=41_000_000_000,
+            certificates=_certificates(days=63),
         )
         followers = [_build_follower(api, member) for member in (2, 3)]
         for each in followers:

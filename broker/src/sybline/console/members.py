@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import grpc
 
@@ -11,6 +11,7 @@ from sybline.console.gateway import POLL_TIMEOUT_S, UserSession
 from sybline.v1 import admin_pb2 as admin
 
 Shown = dict[str, Any]
+_TRANSFER_FIRST: Final = "Transfer leadership before stopping it"
 
 
 async def show_members(session: UserSession) -> Shown:
@@ -93,7 +94,7 @@ def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verd
         "why_not": status.not_ready_because,
         "lag": view.lag_entries,
         "may_stop": verdict.allowed,
-        "why": verdict.text,
+        "why": _TRANSFER_FIRST if verdict.reason == admin.STOP_REASON_LEADS else verdict.text,
         "disk_free": state.disk_free_bytes if state else None,
         "log": state.log_bytes if state else None,
         "version": status.version,
