@@ -91,6 +91,20 @@ async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
     assert options_of(api, "celery") == DEFAULTS
 
 
+async def test_without_defaults_of_the_cluster_the_released_defaults_stay(api: Api, typed: Typed) -> None:
+    def declare() -> None:
+        with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
+            connection.channel().queue_declare("celery", durable=True)
+
+    await asyncio.to_thread(declare)
+    assert options_of(api, "celery").max_messages == 1_000_000
+    await typed("queues create existing --dead-letters")
+    async with connect(api) as broker:
+        for name in ("new", "new", "existing"):
+            await broker.create_queue(name, dead_letters=True)
+    assert [options_of(api, name).max_attempts for name in ("new", "existing")] == [1, 0]
+
+
 async def test_the_original_api_accepts_a_queue_that_the_command_created(api: Api, typed: Typed) -> None:
     await typed("queues create a")
     async with api.client() as client:

@@ -15,6 +15,7 @@ from kombu.transport import virtual
 from kombu.utils.json import dumps
 from kombu.utils.uuid import uuid
 
+from sybline import limits
 from sybline.celery.envelope import read_message, seconds_until_due
 from sybline.celery.leases import Lease, Subscription
 from sybline.celery.routing import binding_key, publishing_keys
@@ -26,6 +27,7 @@ from sybline.clock import Clock, SystemClock
 
 # The prefix of auto-delete queues. Sybline has no such queues, so this module deletes them itself.
 TEMPORARY: Final = "temporary/"
+QUEUE_SIZE: Final = 1_000_000  # Unless `queue_size` or the cluster sets one. Released programs rely on it.
 TRANSIENT_QUEUE_SIZE: Final = 10_000  # For non-durable temporary queues: those for events and control commands.
 HELD_S: Final = 600.0  # A worker holds a task that is due within this time, and requeues later ones with a delay.
 _GET_S: Final = 1.0  # Interval at which `basic_get` checks whether another consumer took the message.
@@ -79,6 +81,8 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     def _create_queue(self, broker: BlockingBroker, queue: str, *, is_transient: bool = False) -> None:
         size = TRANSIENT_QUEUE_SIZE if is_transient else self.connection.queue_size
+        if size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
+            size = QUEUE_SIZE
         try:
             broker.create_queue(self._name(queue), key=queue, max_messages=size)
         except BrokerError as error:

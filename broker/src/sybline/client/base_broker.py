@@ -15,7 +15,7 @@ from sybline.client import compat
 from sybline.client.access import Access
 from sybline.client.connection import DEFAULT_TIMEOUT_S, IDEMPOTENCY_KEY, NO_SESSION, Connection, OpenChannel
 from sybline.client.consumer import Consumer, check_prefetch
-from sybline.client.declarations import declare_queue
+from sybline.client.declarations import declare_queue, read_defaults
 from sybline.client.errors import BrokerError, PublishError, is_retryable, is_too_large, read_reason
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
@@ -179,7 +179,7 @@ class BaseBroker(compat.BrokerAliases):
         """Create a queue. It is not an error if the queue exists with the options that you specify.
 
         A limit that you leave out has the cluster's default: the settings `queues.messages`, `queues.bytes` and
-        `queues.deliveries`.
+        `queues.deliveries`. With `dead_letters`, `max_attempts` is 1 if the cluster has no default for it.
 
         Args:
             name: The name of the queue.
@@ -205,6 +205,14 @@ class BaseBroker(compat.BrokerAliases):
             return self._call(method, request, max(0.0, ends_s - asyncio.get_running_loop().time()))
 
         await declare_queue(call, name, key or name, requested, dead_letters=dead_letters)
+
+    async def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
+        """Return the limits that the cluster gives new queues by default.
+
+        Args:
+            timeout: Seconds for the whole call.
+        """
+        return await read_defaults(lambda method, request: self._call(method, request, timeout))
 
     async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages. It is not an error if the queue does not exist.

@@ -22,7 +22,7 @@ from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
-from sybline.queue_options import QueueKeywords
+from sybline.queue_options import QueueKeywords, QueueOptions
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 
@@ -245,6 +245,10 @@ class BlockingBroker(compat.BrokerAliases):
     ) -> None:
         """Create a queue unless it exists with these options. See `Broker.create_queue`."""
         self._loop.run(self._here.create_queue, name, key=key, dead_letters=dead_letters, timeout=timeout, **options)
+
+    def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
+        """Return the limits that the cluster gives new queues by default."""
+        return self._loop.run(self._here.queue_defaults, timeout=timeout)
 
     def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages. It is not an error if the queue does not exist."""

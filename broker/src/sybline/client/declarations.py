@@ -1,19 +1,47 @@
 """Creates a queue, also on members of earlier releases."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from dataclasses import replace
+from typing import Any, Final
 
 from sybline import limits
 from sybline.client.errors import BrokerError
 from sybline.queue_options import QueueOptions
-from sybline.v1 import mq_pb2, queues_pb2
+from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
 
 _ORIGINAL_OPTIONS: Final = frozenset({"max_messages", "max_attempts"})  # those that the original API has
+_Call = Callable[[str, object], Awaitable[Any]]
 
 
-async def declare_queue(
-    call: Callable[[str, object], Awaitable[object]], name: str, key: str, options: QueueOptions, *, dead_letters: bool
-) -> None:
+async def read_defaults(call: _Call) -> QueueOptions:
+    """Return the cluster's defaults for new queues. Members of release 0.1.0 have the built-in ones."""
+    try:
+        settings = (await call("ListSettings", admin_pb2.ListSettingsRequest())).settings
+    except BrokerError as error:
+        if error.reason != "UNIMPLEMENTED":
+            raise
+        settings = ()
+    return QueueOptions.from_settings({each.name: each.value for each in settings})
+
+
+async def declare_queue(call: _Call, name: str, key: str, options: QueueOptions, *, dead_letters: bool) -> None:
+    """Create a queue unless it exists with the specified options.
+
+    Released programs rely on one attempt for a queue with dead letters, so that applies if nothing else sets a limit.
+
+    Raises:
+        BrokerError: the queue exists with other options, or the call failed.
+    """
+    if dead_letters and options.max_attempts is None and not (await read_defaults(call)).max_attempts:
+        try:
+            return await _create(call, name, key, replace(options, max_attempts=1), dead_letters=True)
+        except BrokerError as error:
+            if error.reason != "QUEUE_EXISTS":
+                raise
+    await _create(call, name, key, options, dead_letters=dead_letters)
+
+
+async def _create(call: _Call, name: str, key: str, options: QueueOptions, *, dead_letters: bool) -> None:
     """Create a queue with `Queues.CreateQueue`, and fall back to the original API where members need that.
 
     Members of release 0.1.0 have only the original API. Those of 0.2.0 report a difference if the queue was created

@@ -22,10 +22,8 @@ from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.connection import NO_SESSION
 from sybline.client.errors import BrokerError, UnavailableError
-from sybline.v1 import admin_pb2
 
 _MAX_ATTEMPTS: Final = 3  # for --create, if the cluster has no default
-_MAX_ATTEMPTS_SETTING: Final = "queues.deliveries"
 
 
 async def publish(arguments: argparse.Namespace, access: Access) -> int:
@@ -87,9 +85,7 @@ class _CommandBroker(Broker):
 
     async def ensure_queue(self, name: str) -> None:
         """Create a queue with the cluster's defaults and dead letters. An existing queue stays as it is."""
-        listed = await self._call("ListSettings", admin_pb2.ListSettingsRequest(), self._left_s)
-        default = next((each.value for each in listed.settings if each.name == _MAX_ATTEMPTS_SETTING), "")
-        max_attempts = int(default or _MAX_ATTEMPTS)
+        max_attempts = (await self.queue_defaults(timeout=self._left_s)).max_attempts or _MAX_ATTEMPTS
         try:
             await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self._left_s)
         except BrokerError as error:
