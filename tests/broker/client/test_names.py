@@ -73,3 +73,7 @@ def test_reprs_show_neither_passwords_nor_bodies() -> None:
         message = next(broker.consume("q"))
         assert repr(message) == f"<BlockingMessage id={message.id} bytes=6 deliveries=1>"
         assert repr(broker) == "<BlockingBroker test@memory:0 connected>"
+
+
+def test_the_old_name_of_queue_info_is_in_the_module_that_had_it() -> None:
+    assert importlib.import_module("sybline.client.broker").QueueFacts is sybline.QueueInfo

@@ -11,6 +11,7 @@ from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
 from sybline.client.connection import DEFAULT_TIMEOUT_S
+from sybline.client.queue_info import QueueInfo as QueueInfo  # for its old name
 from sybline.util.text import trim
 
 URL_VARIABLE: Final = "SYBLINE_URL"
