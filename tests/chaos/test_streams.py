@@ -57,7 +57,7 @@ async def test_a_client_that_sends_again_under_another_name_is_found(monkeypatch
     stream = Publisher._stream
 
     async def stream_anew(self: Publisher, session: object) -> None:
-        self._begin_anew()
+        self._reset_producer()
         await stream(self, session)
 
     monkeypatch.setattr(Publisher, "_stream", stream_anew)

@@ -36,9 +36,9 @@ _Mapper = Callable[[Rejected], CallError]
 
 
 # --- the state machine ---
-def rejection_error(refused: Rejected) -> CallError:
+def rejection_error(rejected: Rejected) -> CallError:
     """Return the error for a command that the state machine rejected."""
-    return _MAPPERS[refused.reason](refused)
+    return _MAPPERS[rejected.reason](rejected)
 
 
 def forbidden(action: str, entity: str) -> CallError:
@@ -84,9 +84,9 @@ def user_exists() -> CallError:
     return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
 
-def _frame_missing(refused: Rejected) -> CallError:
+def _frame_missing(rejected: Rejected) -> CallError:
     """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
-    newest = refused.values[0]
+    newest = rejected.values[0]
     if not newest:
         text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
         return call_error("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
@@ -122,22 +122,22 @@ def unknown_user_named(name: str) -> CallError:
     return call_error("NOT_FOUND", "user with name {} does not exist", name, reason=Reason.USER_NOT_FOUND.name)
 
 
-def _key_not_found(refused: Rejected) -> CallError:
-    keys: Sequence[str | int] = refused.values or (refused.subject,)
+def _key_not_found(rejected: Rejected) -> CallError:
+    keys: Sequence[str | int] = rejected.values or (rejected.subject,)
     template = "routing key does not exist: " + ", ".join("{}" for _ in keys)
-    return call_error("NOT_FOUND", template, *keys, reason=refused.reason.name)
+    return call_error("NOT_FOUND", template, *keys, reason=rejected.reason.name)
 
 
-def _queue_exists(refused: Rejected) -> CallError:
-    what, present, asked = refused.values
+def _queue_exists(rejected: Rejected) -> CallError:
+    what, present, asked = rejected.values
     return call_error(
         "ALREADY_EXISTS",
         "failed to create new queue: {} exists with {} {}, asked for {}",
-        refused.subject,
+        rejected.subject,
         Word(what),
         _value(what, present),
         _value(what, asked),
-        reason=refused.reason.name,
+        reason=rejected.reason.name,
         facts={"field": what},
     )
 
@@ -150,49 +150,51 @@ def _value(what: str | int, value: str | int) -> str | int:
 def _full_of(unit: str) -> _Mapper:
     """Return the mapper for a queue that has reached its limit of messages or bytes."""
 
-    def build(refused: Rejected) -> CallError:
-        most, present, asked = refused.values
+    def build(rejected: Rejected) -> CallError:
+        most, present, asked = rejected.values
         return call_error(
             "RESOURCE_EXHAUSTED",
             "queue is full: {} holds {} of {} {}, asked for {} more",
-            refused.subject,
+            rejected.subject,
             present,
             most,
             Word(unit),
             asked,
-            reason=refused.reason.name,
+            reason=rejected.reason.name,
             retry_after_s=_RETRY_AFTER_S,
-            facts={"queue": refused.subject},
+            facts={"queue": rejected.subject},
         )
 
     return build
 
 
-def _bytes_full(refused: Rejected) -> CallError:
+def _bytes_full(rejected: Rejected) -> CallError:
     """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
-    most, _, asked = refused.values
+    most, _, asked = rejected.values
     if int(asked) <= int(most):
-        return _full_of("bytes")(refused)
+        return _full_of("bytes")(rejected)
     text = "messages of {} bytes exceed the size of queue {}, which is {} bytes"
-    facts = {"queue": refused.subject}
-    return call_error("FAILED_PRECONDITION", text, asked, refused.subject, most, reason="BATCH_NEVER_FITS", facts=facts)
-
-
-def _limit(refused: Rejected) -> CallError:
-    (most,) = refused.values
+    facts = {"queue": rejected.subject}
     return call_error(
-        "RESOURCE_EXHAUSTED",
-        "number of {} has reached the limit of {}",
-        Word(refused.subject),
-        most,
-        reason="LIMIT",
-        facts={"limit": refused.subject, "value": most},
+        "FAILED_PRECONDITION", text, asked, rejected.subject, most, reason="BATCH_NEVER_FITS", facts=facts
     )
 
 
-def _internal(refused: Rejected) -> CallError:
+def _limit(rejected: Rejected) -> CallError:
+    (most,) = rejected.values
+    return call_error(
+        "RESOURCE_EXHAUSTED",
+        "number of {} has reached the limit of {}",
+        Word(rejected.subject),
+        most,
+        reason="LIMIT",
+        facts={"limit": rejected.subject, "value": most},
+    )
+
+
+def _internal(rejected: Rejected) -> CallError:
     text = "internal error while applying the command: {}"
-    return call_error("INTERNAL", text, Word(refused.subject), reason="INTERNAL")
+    return call_error("INTERNAL", text, Word(rejected.subject), reason="INTERNAL")
 
 
 def outcome_unknown() -> CallError:
@@ -202,12 +204,12 @@ def outcome_unknown() -> CallError:
 
 def _text(code: str, template: str) -> _Mapper:
     """Return the mapper for a template with the rejection's subject as `{0}` and its values as `{1}`, `{2}`, …"""
-    return lambda refused: call_error(code, template, refused.subject, *refused.values, reason=refused.reason.name)
+    return lambda rejected: call_error(code, template, rejected.subject, *rejected.values, reason=rejected.reason.name)
 
 
-def _denied(refused: Rejected) -> CallError:
-    action = str(refused.values[0]) if refused.values else ""
-    return forbidden(action, refused.subject)
+def _denied(rejected: Rejected) -> CallError:
+    action = str(rejected.values[0]) if rejected.values else ""
+    return forbidden(action, rejected.subject)
 
 
 _MAPPERS: Final[dict[Reason, _Mapper]] = {
@@ -271,14 +273,14 @@ _CHANGE_CODES: Final[dict[ChangeReason, str]] = {
 _TRANSIENT_CHANGE_REASONS: Final = (ChangeReason.PENDING, ChangeReason.NOT_CAUGHT_UP)
 
 
-def change_error(refused: ChangeRejected, member: int = 0) -> CallError:
+def change_error(rejected: ChangeRejected, member: int = 0) -> CallError:
     """Return the error for a rejected membership change. `member` is 0 if its id is unknown."""
     return call_error(
-        _CHANGE_CODES[refused.reason],
+        _CHANGE_CODES[rejected.reason],
         "{}",
-        _one_line(refused.text),
-        reason=refused.reason.name,
-        retry_after_s=_RETRY_AFTER_S if refused.reason in _TRANSIENT_CHANGE_REASONS else None,
+        _one_line(rejected.text),
+        reason=rejected.reason.name,
+        retry_after_s=_RETRY_AFTER_S if rejected.reason in _TRANSIENT_CHANGE_REASONS else None,
         facts={"member": member} if member else None,
     )
 

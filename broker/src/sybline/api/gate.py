@@ -90,9 +90,9 @@ class Gate:
 
     def check(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
         """Like `admit`, but checks only the local state. Call it after `catch_up`."""
-        refused = self._machine().authorise(call.caller, action, entities)
-        if refused is not None:
-            raise rejection_error(refused)
+        rejected = self._machine().authorise(call.caller, action, entities)
+        if rejected is not None:
+            raise rejection_error(rejected)
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
         """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.

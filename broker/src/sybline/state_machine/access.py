@@ -43,9 +43,9 @@ def authorise(state: State, caller: Caller, action: Action, entities: Sequence[s
 
     Administrative actions have no entity. The rejection names the first entity that is denied.
     """
-    refused = authenticate(state, caller)
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, caller)
+    if rejected is not None:
+        return rejected
     grant = state.accounts.grants_of(caller.user).get(action)
     if grant is None:
         return forbidden(action, entities[0] if entities else "")

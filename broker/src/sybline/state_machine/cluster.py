@@ -16,9 +16,9 @@ def decide_adopt_settings(state: State, _meta: Meta, command: AdoptSettings) -> 
 
 def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -> Decision:
     """Decide the settings that an administrator sets or resets."""
-    refused = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
+    if rejected is not None:
+        return rejected
     return _replace(state, state.settings.choose(command.values, command.reset))
 
 

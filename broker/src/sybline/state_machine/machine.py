@@ -95,12 +95,12 @@ class StateMachine(StateReads):
         except (MemoryError, RecursionError):
             raise  # This error is local to the member, so it must not become a replicated reply.
         except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
-            refused = Rejected(Reason.INTERNAL, type(error).__name__)
-            return lambda: self._count_internal(refused)
+            rejected = Rejected(Reason.INTERNAL, type(error).__name__)
+            return lambda: self._count_internal(rejected)
 
-    def _count_internal(self, refused: Rejected) -> AnyReply:
+    def _count_internal(self, rejected: Rejected) -> AnyReply:
         self._state.internal_errors += 1
-        return refused
+        return rejected
 
     @property
     def version(self) -> int:

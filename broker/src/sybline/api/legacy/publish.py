@@ -62,9 +62,9 @@ class PublishMethods:
             check_idempotency_key(key)
         routing_keys, runs, bodies = content
         await self._gate.admit(call, action, routing_keys)
-        refused = check_run_count(len(runs))
-        if refused is not None:
-            raise rejection_error(refused)
+        rejected = check_run_count(len(runs))
+        if rejected is not None:
+            raise rejection_error(rejected)
         command = Enqueue(
             call.caller,
             routing_keys,

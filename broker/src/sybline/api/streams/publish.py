@@ -177,7 +177,7 @@ class PublishStream:
     async def _confirm(self) -> None:
         frames = self._frames
         while frames or not self._is_read:
-            refused: list[RejectedMessages] = []
+            rejected: list[RejectedMessages] = []
             confirmed = 0
             while frames and frames[0].reply.done():
                 try:
@@ -187,12 +187,12 @@ class PublishStream:
                         break  # Confirm the stored messages before failing.
                     raise
                 frame = frames.popleft()
-                refused += frame.refusals(reply)
+                rejected += frame.refusals(reply)
                 confirmed = frame.last
             if confirmed:
                 self._confirmed = confirmed
                 self._has_room.set()
-                await self._call.context.write(_encode(confirmed, refused))
+                await self._call.context.write(_encode(confirmed, rejected))
             elif frames:
                 with suppress(SyblineError):  # `_reply_to` raises it.
                     await frames[0].reply
@@ -220,15 +220,15 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode(confirmed: int, refused: Sequence[RejectedMessages]) -> bytes:
-    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, refused)).SerializeToString()
+def _encode(confirmed: int, rejected: Sequence[RejectedMessages]) -> bytes:
+    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, rejected)).SerializeToString()
 
 
-def _show(refused: RejectedMessages) -> pb.PublishRefusal:
-    why = refused.why
+def _show(rejected: RejectedMessages) -> pb.PublishRefusal:
+    why = rejected.why
     return pb.PublishRefusal(
-        sequence=refused.first,
-        count=refused.messages,
+        sequence=rejected.first,
+        count=rejected.messages,
         code=why.code,
         reason=why.reason,
         text=why.text,

@@ -66,16 +66,16 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     rows = _read_rows(request, len(bodies))
     has_headers = request.headers or request.header_numbers
     headers = _read_headers(request, len(rows)) if has_headers else None
-    refused = _find_invalid_messages(first, rows, headers, body_bytes_max)
+    rejected = _find_invalid_messages(first, rows, headers, body_bytes_max)
     kept: Sequence[int] = range(len(rows))
     runs = rows
-    if refused:
-        kept = _kept_rows(first, rows, refused)
+    if rejected:
+        kept = _kept_rows(first, rows, rejected)
         runs, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
     columns = NO_HEADERS
     if headers is not None:
         columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
-    return FrameContent(keys, rows, refused, *join_rows(runs), bodies, columns)
+    return FrameContent(keys, rows, rejected, *join_rows(runs), bodies, columns)
 
 
 def _check_keys(keys: Sequence[str]) -> None:
@@ -157,13 +157,13 @@ def _find_invalid_messages(
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
     if min(sizes) and largest <= body_bytes_max and (headers is None or not headers.errors):
         return []
-    refused = []
+    rejected = []
     for at, row in enumerate(rows):
         error = _find_row_error(row.size_bytes, at, headers, body_bytes_max)
         if error is not None:
-            refused.append(RejectedMessages(first, row.count, error))
+            rejected.append(RejectedMessages(first, row.count, error))
         first += row.count
-    return refused
+    return rejected
 
 
 def _find_row_error(size: int, at: int, headers: _Headers | None, body_bytes_max: int) -> CallError | None:
@@ -179,9 +179,9 @@ def _find_row_error(size: int, at: int, headers: _Headers | None, body_bytes_max
     return None
 
 
-def _kept_rows(first: int, rows: Sequence[EnqueueRun], refused: Sequence[RejectedMessages]) -> list[int]:
+def _kept_rows(first: int, rows: Sequence[EnqueueRun], rejected: Sequence[RejectedMessages]) -> list[int]:
     """Return the indexes of the rows that are not rejected."""
-    gone = {each.first for each in refused}
+    gone = {each.first for each in rejected}
     firsts = accumulate((row.count for row in rows), initial=first)
     return [at for at, first in zip(range(len(rows)), firsts, strict=False) if first not in gone]
 

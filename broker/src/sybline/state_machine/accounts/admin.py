@@ -52,9 +52,9 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
 # --- users ---
 def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decision:
     """Decide CreateUser. It is a retry only if the API found the password to be the current one (G-4)."""
-    refused = authorise(state, command.caller, Action.CREATE_USER, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.CREATE_USER, ())
+    if rejected is not None:
+        return rejected
     operation = (Action.CREATE_USER.value, command.username)
     existing = state.accounts.user(command.username)
     if existing is not None:
@@ -77,9 +77,9 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
 
 def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decision:
     """Decide DeleteUser, which also removes the user's sessions, roles and access list entries (U-2, U-3)."""
-    refused = authorise(state, command.caller, Action.DELETE_USER, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.DELETE_USER, ())
+    if rejected is not None:
+        return rejected
     operation = (Action.DELETE_USER.value, command.username)
     user = state.accounts.user(command.username)
     if user is None:
@@ -113,9 +113,9 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
     retry by the same session.
     """
     caller = command.caller
-    refused = authorise(state, caller, Action.CHANGE_PASSWORD, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, caller, Action.CHANGE_PASSWORD, ())
+    if rejected is not None:
+        return rejected
     operation = (Action.CHANGE_PASSWORD.value,)
     user = state.accounts.user(caller.user)
     if user is None or user.epoch != command.checked_epoch:
@@ -135,9 +135,9 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
 def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
     """Decide SetPassword. Only a user with ROOT may set the password of another user with ROOT."""
     for action in SET_PASSWORD_NEEDS:
-        refused = authorise(state, command.caller, action, ())
-        if refused is not None:
-            return refused
+        rejected = authorise(state, command.caller, action, ())
+        if rejected is not None:
+            return rejected
     user = state.accounts.user(command.username)
     if user is None:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
@@ -168,9 +168,9 @@ def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPassword
 # --- roles ---
 def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decision:
     """Decide CreateRole. For an existing role, the same document is OK and a different one is rejected."""
-    refused = authorise(state, command.caller, Action.CREATE_ROLE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.CREATE_ROLE, ())
+    if rejected is not None:
+        return rejected
     existing = state.accounts.role(command.name)
     if existing is not None:
         if not existing.is_built_in and existing.raw == command.raw:
@@ -193,9 +193,9 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
 
     Replacing an assigned role therefore also requires the permission to assign roles.
     """
-    refused = authorise(state, command.caller, Action.CREATE_ROLE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.CREATE_ROLE, ())
+    if rejected is not None:
+        return rejected
     existing = state.accounts.role(command.name)
     if existing is None:
         return decide_create_role(
@@ -206,9 +206,9 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
     if existing.permissions == command.permissions:
         return _ALREADY
     if existing.user_count:
-        refused = authorise(state, command.caller, Action.ASSIGN_ROLE, ())
-        if refused is not None:
-            return refused
+        rejected = authorise(state, command.caller, Action.ASSIGN_ROLE, ())
+        if rejected is not None:
+            return rejected
     roles.check_permissions(command.permissions)
     role = Role(command.name, command.raw, command.permissions)
     if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out(role):
@@ -223,9 +223,9 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
 
 def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decision:
     """Decide DeleteRole. A built-in or assigned role cannot be deleted."""
-    refused = authorise(state, command.caller, Action.DELETE_ROLE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.DELETE_ROLE, ())
+    if rejected is not None:
+        return rejected
     operation = (Action.DELETE_ROLE.value, command.name)
     role = state.accounts.role(command.name)
     if role is None:
@@ -248,9 +248,9 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
 
 def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decision:
     """Decide AssignRole. Only ROOT assigns ROOT, and one ROOT user must remain able to unassign roles (U-2)."""
-    refused = _authorise_assignment(state, command, Action.ASSIGN_ROLE)
-    if refused is not None:
-        return refused
+    rejected = _authorise_assignment(state, command, Action.ASSIGN_ROLE)
+    if rejected is not None:
+        return rejected
     accounts = state.accounts
     user = accounts.user(command.username)
     if user is None:
@@ -274,9 +274,9 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
 
 def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Decision:
     """Decide UnassignRole. Only ROOT unassigns ROOT, and the last ROOT user keeps it (U-2)."""
-    refused = _authorise_assignment(state, command, Action.UNASSIGN_ROLE)
-    if refused is not None:
-        return refused
+    rejected = _authorise_assignment(state, command, Action.UNASSIGN_ROLE)
+    if rejected is not None:
+        return rejected
     accounts = state.accounts
     operation = (Action.UNASSIGN_ROLE.value, command.username, command.role)
     user, role = accounts.user(command.username), accounts.role(command.role)
@@ -301,9 +301,9 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
 
 
 def _authorise_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Rejected | None:
-    refused = authorise(state, command.caller, action, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, action, ())
+    if rejected is not None:
+        return rejected
     if command.role == roles.ROOT and not _is_root(state, command.caller):
         return forbidden(action, command.role)
     return None

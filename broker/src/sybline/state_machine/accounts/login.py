@@ -34,11 +34,11 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     _check_fresh(state, command)
     resumed = _resumable(state, command)
     idle: Session | None = None
-    refused = _check_session_limits(state.sessions, command.username) if resumed is None else None
-    if refused is not None:
+    rejected = _check_session_limits(state.sessions, command.username) if resumed is None else None
+    if rejected is not None:
         idle = _find_evictable(state, command.username) if state.version >= 2 else None
         if idle is None:
-            return refused
+            return rejected
 
     def change() -> AnyReply:
         sessions, now_ms = state.sessions, state.now_ms
@@ -74,9 +74,9 @@ def _with_session_row(state: State, command: Checkout | Renew, decided: Decision
     if isinstance(decided, Reply) or not is_external(caller.consumer):
         return decided
     session = sessions.get(caller.consumer)
-    refused = _check_session_limits(sessions, caller.user) if session is None else None
-    if refused is not None:
-        return refused
+    rejected = _check_session_limits(sessions, caller.user) if session is None else None
+    if rejected is not None:
+        return rejected
 
     def change() -> AnyReply:
         place = sessions.open(caller.user, caller.consumer) if session is None else session
@@ -140,9 +140,9 @@ def _leases_anything(state: State, consumer: bytes) -> bool:
 
 def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Decision:
     """Decide LogOut: the session ends with all its tokens (S-5, S-7)."""
-    refused = authenticate(state, command.caller)
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, command.caller)
+    if rejected is not None:
+        return rejected
     consumer = command.caller.consumer
     session = state.sessions.get(consumer)
     if is_external(consumer) and state.outside.is_full:
@@ -167,11 +167,11 @@ def _remember_end(state: State, consumer: bytes, tokens_ms: int = 0) -> None:
 def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decision:
     """Decide EndSessions (S-11). Ending one's own sessions needs no permission."""
     caller = command.caller
-    refused = authenticate(state, caller)
-    if refused is None and command.username != caller.user:
-        refused = authorise(state, caller, Action.DELETE_USER, ())
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, caller)
+    if rejected is None and command.username != caller.user:
+        rejected = authorise(state, caller, Action.DELETE_USER, ())
+    if rejected is not None:
+        return rejected
     if state.accounts.user(command.username) is None:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
     ended = tuple(
@@ -196,9 +196,9 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
 
 def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Decision:
     """Decide the renewal of the caller's token (S-12)."""
-    refused = authenticate(state, command.caller)
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, command.caller)
+    if rejected is not None:
+        return rejected
     session = state.sessions.get(command.caller.consumer)
     if session is None or session.tokens.get(command.token_hash, 0) <= state.now_ms:
         return Rejected(Reason.UNAUTHENTICATED)

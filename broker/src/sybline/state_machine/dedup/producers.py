@@ -55,19 +55,19 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
     def reply_to(self, user: str, producer: bytes, sequence: int) -> AnyReply:
         """Return the reply to a frame that was applied before."""
         row = self.rows[_name(user, producer)]
-        return next((reply for refused, reply in row.refused if refused == sequence), Enqueued(0, duplicate=True))
+        return next((reply for rejected, reply in row.refused if rejected == sequence), Enqueued(0, duplicate=True))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
         """Record a frame that is applied now."""
         name = _name(user, producer)
-        refused: list[tuple[int, AnyReply]] = []
+        rejected: list[tuple[int, AnyReply]] = []
         if name in self.rows:
-            refused = self.rows.remove(name).refused
+            rejected = self.rows.remove(name).refused
         elif len(self.rows) >= limits.PRODUCERS_MAX:
             self.rows.remove(next(iter(self.rows)))
         if not isinstance(reply, Enqueued):
-            refused = [*refused[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
-        self.rows.put(name, ProducerRow(sequence, now_ms, refused), alone=True)
+            rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
+        self.rows.put(name, ProducerRow(sequence, now_ms, rejected), alone=True)
 
     def forget_user(self, user: str) -> None:
         """Drop the producers of a user that is deleted (U-3)."""

@@ -188,9 +188,9 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
 def _classify(
     state: State, command: Ack | Nack | Discard, action: Action, outcome: Outcome
 ) -> Rejected | _Classification:
-    refused = authorise(state, command.caller, action, (command.queue,))
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, action, (command.queue,))
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)

@@ -30,9 +30,9 @@ _NO_RETRY_LIMIT = -1
 # --- queues ---
 def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Decision:
     """Decide CreateQueue, with the dead-letter queue and the binding (Q-1)."""
-    refused = authorise(state, command.caller, Action.CREATE_QUEUE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    if rejected is not None:
+        return rejected
     config = QueueConfig(command.size, command.retry_limit, command.dead_letter, command.max_bytes)
     existing = state.queues.get(command.name)
     if existing is not None:
@@ -43,9 +43,9 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     added = 1 + (command.dead_letter and letters is None)
     if len(state.queues) + added > limits.QUEUES_MAX:
         return Rejected(Reason.LIMIT, "queues", (limits.QUEUES_MAX,))
-    refused = _check_binding_limits(state, command.routing_key)
-    if refused is not None:
-        return refused
+    rejected = _check_binding_limits(state, command.routing_key)
+    if rejected is not None:
+        return rejected
     return lambda: _create(state, command, config)
 
 
@@ -93,9 +93,9 @@ def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyRepl
 
 def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) -> Decision:
     """Decide new limits for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
-    refused = authorise(state, command.caller, Action.CREATE_QUEUE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
@@ -116,9 +116,9 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
     """Decide DeleteQueue (Q-4, Q-5)."""
-    refused = authorise(state, command.caller, Action.DELETE_QUEUE, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.DELETE_QUEUE, ())
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Done(changed=False)
@@ -147,9 +147,9 @@ def _delete(state: State, queue: Queue) -> None:
 
 def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     """Decide the removal of everything that is not leased, or of everything (Q-7)."""
-    refused = authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
@@ -204,17 +204,17 @@ def _check_binding_limits(state: State, key: str) -> Rejected | None:
 
 def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
     """Decide AddRoutingKey (R-3)."""
-    refused = authorise(state, command.caller, Action.ADD_ROUTING_KEY, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, ())
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key in queue.keys:
         return Done(changed=False)
-    refused = _check_binding_limits(state, command.routing_key)
-    if refused is not None:
-        return refused
+    rejected = _check_binding_limits(state, command.routing_key)
+    if rejected is not None:
+        return rejected
 
     def change() -> AnyReply:
         state.routing.bind(command.routing_key, queue)
@@ -225,9 +225,9 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
 
 def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
     """Decide DeleteRoutingKey (R-4, R-6)."""
-    refused = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, ())
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
@@ -246,9 +246,9 @@ def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
 # --- access lists ---
 def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -> Decision:
     """Decide the replacement of a queue's access list."""
-    refused = authorise(state, command.caller, Action.MANAGE_QUEUE_ACCESS, ())
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.MANAGE_QUEUE_ACCESS, ())
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)

@@ -193,9 +193,9 @@ def _move_in(state: State, target: Queue, position: int, size_bytes: int, facts:
 def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     """Decide a redrive of dead letters, oldest first, to their source queue or to a named queue."""
     queues = (command.queue, command.target) if command.target else (command.queue,)
-    refused = authorise(state, command.caller, Action.REDRIVE_QUEUE, queues)
-    if refused is not None:
-        return refused
+    rejected = authorise(state, command.caller, Action.REDRIVE_QUEUE, queues)
+    if rejected is not None:
+        return rejected
     before = moved_before(state, command)
     if isinstance(before, Rejected):
         return before

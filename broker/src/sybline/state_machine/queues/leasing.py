@@ -96,9 +96,9 @@ class _Plan:
 def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
     """Decide GetMessages (L-1, L-2)."""
     caller = command.caller
-    refused = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
-    if refused is not None:
-        return refused
+    rejected = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
@@ -159,9 +159,9 @@ def _plan_renewals(
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
     """Decide the renewal of all of a consumer's leases in a queue. A lease that has ended is not revived."""
-    refused = authenticate(state, command.caller)
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, command.caller)
+    if rejected is not None:
+        return rejected
     queue = state.queues.get(command.queue)
     holding = None if queue is None else queue.holdings.get(command.caller.consumer)
     if queue is None or holding is None or not holding.deadlines:

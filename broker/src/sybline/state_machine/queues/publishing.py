@@ -52,9 +52,9 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     """Decide SubmitMessage and SubmitBatchedMessages; the order of the checks is P-1."""
     caller = command.caller
     action = Action.SUBMIT_BATCHED_MESSAGES if command.batch else Action.SUBMIT_MESSAGE
-    refused = authorise(state, caller, action, command.routing_keys)
-    if refused is not None:
-        return refused
+    rejected = authorise(state, caller, action, command.routing_keys)
+    if rejected is not None:
+        return rejected
     _check_runs(command)
     if command.idempotency_key:
         earlier = reply_to_duplicate(state, command)
@@ -64,25 +64,25 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     if any(key not in keys for key in command.routing_keys):
         unknown = [key for key in command.routing_keys if key not in keys]
         return Rejected(Reason.KEY_NOT_FOUND, unknown[0], tuple(unknown[:_KEYS_NAMED_MAX]))
-    refused = check_run_count(_count_runs(state, command))
-    if refused is not None:
-        return refused
+    rejected = check_run_count(_count_runs(state, command))
+    if rejected is not None:
+        return rejected
     loads = _loads(state, command)
     for queue in loads:
         if not may_produce(state, queue, caller.user):
             return forbidden(action, queue.name)
     for queue, load in loads.items():
-        refused = _no_room(queue, load)
-        if refused is not None:
-            return _count_rejection(state, queue, load, refused)
+        rejected = _no_room(queue, load)
+        if rejected is not None:
+            return _count_rejection(state, queue, load, rejected)
     return lambda: _store(state, meta, command)
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
     """Decide a frame of a publish stream. Each message goes to all queues of its key, or is rejected alone."""
-    refused = authenticate(state, command.caller)
-    if refused is not None:
-        return refused
+    rejected = authenticate(state, command.caller)
+    if rejected is not None:
+        return rejected
     parts = _read_parts(command)
     user, producer = command.caller.user, command.producer
     if producer:
@@ -144,12 +144,12 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) ->
     stored_runs = 0
     for number in messages:
         key = command.routing_keys[number]
-        refused = _check_key(state, command.caller, key)
+        rejected = _check_key(state, command.caller, key)
         queues = state.routing.keys.get(key) or ()
         stored_runs += runs[number] * len(queues)
-        refused = refused or check_run_count(stored_runs)
-        if refused is not None:
-            rejections[number] = KeyRejected(number, refused)
+        rejected = rejected or check_run_count(stored_runs)
+        if rejected is not None:
+            rejections[number] = KeyRejected(number, rejected)
             continue
         for queue in queues:
             loads.setdefault(queue, _Load()).add(messages[number], body_bytes[number])
@@ -180,8 +180,8 @@ def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _
             load.add(fits, fits * size_bytes)
         stored += fits
         if fits < messages:
-            refused = next(filter(None, (_full(queue, load, size_bytes) for queue, load in loads.items())))
-            return KeyRejected(number, refused, stored)
+            rejected = next(filter(None, (_full(queue, load, size_bytes) for queue, load in loads.items())))
+            return KeyRejected(number, rejected, stored)
     raise AssertionError("all messages of the key have room")
 
 
@@ -211,16 +211,16 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
         if run.key_number in rejections:
             messages[run.key_number] += run.count
     for number, key in rejections.items():
-        refused = key.refused
-        if refused.reason in WITHOUT_ROOM:
-            queue = state.queues[refused.subject]
-            queue.count_rejected(refused.reason.value, messages[number] - key.stored, state.now_ms)
+        rejected = key.refused
+        if rejected.reason in WITHOUT_ROOM:
+            queue = state.queues[rejected.subject]
+            queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
 
 
 def _check_key(state: State, caller: Caller, key: str) -> Rejected | None:
-    refused = authorise(state, caller, Action.SUBMIT_BATCHED_MESSAGES, (key,))
-    if refused is not None:
-        return refused
+    rejected = authorise(state, caller, Action.SUBMIT_BATCHED_MESSAGES, (key,))
+    if rejected is not None:
+        return rejected
     queues = state.routing.keys.get(key)
     if queues is None:
         return Rejected(Reason.KEY_NOT_FOUND, key, (key,))
@@ -290,12 +290,12 @@ def _no_room(queue: Queue, load: _Load) -> Rejected | None:
     return None
 
 
-def _count_rejection(state: State, queue: Queue, load: _Load, refused: Rejected) -> Effect:
+def _count_rejection(state: State, queue: Queue, load: _Load, rejected: Rejected) -> Effect:
     """Return an effect that counts the rejection, which shows an operator that the queue is too small."""
 
     def change() -> AnyReply:
-        queue.count_rejected(refused.reason.value, load.messages, state.now_ms)
-        return refused
+        queue.count_rejected(rejected.reason.value, load.messages, state.now_ms)
+        return rejected
 
     return change
 
