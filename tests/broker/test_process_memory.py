@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from sybline.util.process import group_limits, release_free_memory, resident_bytes, usable_bytes
 
 PROGRAM = """
@@ -30,6 +32,7 @@ assert resident_mib() - before < 8, resident_mib() - before
 """
 
 
+@pytest.mark.slow
 def test_large_buffers_go_back_to_the_system_and_the_collector_is_calm() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr

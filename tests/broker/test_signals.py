@@ -16,6 +16,8 @@ from tests.support.client import logged_in
 from tests.support.ports import free_port
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 def environment(directory: Path, **more: str) -> dict[str, str]:
     return {

@@ -16,6 +16,8 @@ from tests.operator.desired import NAMES, wanted
 from tests.operator.golden_objects import EXAMPLES
 from tests.operator.kube import CLUSTER, ROOT, WORKLOAD, Kube, reconcile_once, settle
 
+pytestmark = pytest.mark.slow
+
 BOTH: Json = {"configMapName": "queues", "secretName": "passwords"}
 FILE = "users: {shop: {password_file: ./shop}}"
 

@@ -5,6 +5,8 @@ import pytest
 from sybline_operator.json_object import Json
 from tests.operator.kube import CLAIM, CLUSTER, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
 
+pytestmark = pytest.mark.slow
+
 LATER = "2026-01-01T00:01:00Z"
 
 

@@ -10,6 +10,8 @@ from tests.operator.api_stub import Answer
 from tests.operator.desired import NAMES
 from tests.operator.kube import CLAIM, CLUSTER, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
 
+pytestmark = pytest.mark.slow
+
 
 def owners(kube: Kube, path: str) -> list[tuple[str, str]]:
     """Return kind and uid of each owner of an object."""

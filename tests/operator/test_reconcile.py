@@ -21,6 +21,8 @@ from tests.operator.api_stub import Answer
 from tests.operator.desired import NAMES, wanted
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
 
+pytestmark = pytest.mark.slow
+
 POLICY = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/orders"
 
 

@@ -115,6 +115,7 @@ def test_a_change_of_the_store_is_a_change_of_the_spec_and_says_what_changes() -
     assert {"config: sessions.store", "config: redis.addresses"} <= set(describe_changes(before, after))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("values", "words"),
     [

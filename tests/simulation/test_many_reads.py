@@ -3,6 +3,8 @@
 from types import SimpleNamespace
 from unittest import mock
 
+import pytest
+
 from sybline.replication.raft.replicator import ROUNDS_REMEMBERED
 from sybline.replication.raft.timing import Timing
 from tests.simulation import network
@@ -58,6 +60,7 @@ def test_the_log_is_not_read_with_each_read_for_members_that_do_not_answer() -> 
     assert sliced.call_count <= 20, "members 4 and 5 are there and silent: a few times a second each"
 
 
+@pytest.mark.slow
 def test_a_leader_that_many_read_from_stays_one_however_long_answers_take() -> None:
     one_way_s = 0.05
     settings = Configuration(timing=Timing(), is_hasty=False, seconds=10.0, slow_sync_rate=0.0)

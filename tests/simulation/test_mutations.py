@@ -10,6 +10,7 @@ pytestmark = pytest.mark.simulation
 OTHER_RUNS = 120  # when the product has changed so that the known run no longer meets the rule
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=[m.rule for m in MUTATIONS])
 def test_a_rule_that_is_switched_off_is_noticed(mutation: Mutation) -> None:
     known = known_seeds().get(mutation.rule)

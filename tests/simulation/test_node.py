@@ -118,6 +118,7 @@ def test_a_large_entry_is_not_sent_again_before_it_can_have_arrived() -> None:
     assert copies_sent(after_s=arrives_after_s / 2) == 2, "nor while it is probed for"
 
 
+@pytest.mark.slow
 def test_a_slow_connection_is_not_filled_with_copies_of_large_entries() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)

@@ -35,6 +35,7 @@ def led_by_1(entries: int = 10, **options) -> Stage:
     return stage
 
 
+@pytest.mark.slow
 def test_the_simulated_restores_stop_some_members_and_not_others() -> None:
     totals = [simulate("rollback", seed).totals for seed in range(10)]
     restored = [each for each in totals if each["restores"]]

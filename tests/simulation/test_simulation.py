@@ -52,6 +52,7 @@ def regressions() -> list[tuple[str, int]]:
     return [(name.strip(), int(seed)) for name, seed, _ in lines]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "seed"), regressions())
 def test_a_run_that_once_failed_passes(name: str, seed: int) -> None:
     must_pass(name, seed)
@@ -62,6 +63,7 @@ def test_the_scripted_schedule_keeps_all_invariants(name: str) -> None:
     SCHEDULES[name]()
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_every_process() -> None:
     printed = []
     for hash_seed in ("0", "12345"):

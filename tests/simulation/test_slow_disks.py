@@ -14,6 +14,7 @@ GOES_ON_S = 40.0
 WRITES_MIN = 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_cluster_on_slow_disks_forms_and_keeps_its_leader(seed: int) -> None:
     configuration = Configuration(timing=Timing(), sync_s=SYNC_S, slow_sync_rate=0.0, is_hasty=False, seconds=FORMS_S)

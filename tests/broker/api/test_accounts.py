@@ -31,6 +31,7 @@ DOCUMENT = json.dumps({"role": "reader", "actions": {"GetMessages": "deny:q1,all
 
 
 # --- rights ---
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "request_"),
     [

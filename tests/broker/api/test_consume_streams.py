@@ -181,6 +181,7 @@ async def test_a_stream_that_breaks_gives_back_its_messages(api: Api, client: Cl
     await wait_for(lambda: stats("q").ready == 1, what="the message is ready", deadline_s=READ_S)
 
 
+@pytest.mark.slow
 async def test_each_break_of_a_stream_is_a_failed_attempt_for_its_only_message(client: Client) -> None:
     """gRPC tells of a break in two steps, and not always in the same order."""
     await client.publish("q", b"1")

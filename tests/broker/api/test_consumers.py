@@ -94,6 +94,7 @@ async def test_an_idle_poller_disappears_and_a_hanging_one_stays(api: Api, clien
     assert (hanging.unacked, hanging.address) == (1, consumers[0].address)
 
 
+@pytest.mark.slow
 async def test_every_member_lists_the_consumers_of_all_members(client: Client, at_follower: Client) -> None:
     await client.fetch("q", 3)
     async with stream(at_follower, "Consume") as consume:

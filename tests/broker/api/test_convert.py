@@ -158,6 +158,7 @@ def test_a_malformed_message_refuses_its_batch_by_number(second: tuple[str, byte
     assert info.value.field == f"messages[1].{field}"
 
 
+@pytest.mark.slow
 def test_the_entry_of_the_most_wasteful_request_fits_into_the_log() -> None:
     """As many keys as a batch may name, and no two neighbours alike: the dearest a message can be."""
     keys = [f"{number:x}" for number in range(limits.BATCH_KEYS_MAX)]

@@ -62,6 +62,7 @@ def test_these_are_all_methods() -> None:
     assert sorted(METHODS) == sorted(method.name for method in service.methods)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", WITH_SESSION)
 async def test_a_call_without_a_session_is_refused_before_its_shape_is_looked_at(api: Api, method: str) -> None:
     async with Client(api.address) as client:
@@ -74,6 +75,7 @@ async def test_a_call_without_a_session_is_refused_before_its_shape_is_looked_at
     assert api.log.barriers == 0, "nothing to ask the leader about"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", WITH_SESSION)
 async def test_an_unknown_token_is_looked_up_at_the_leader_before_it_is_refused(api: Api, method: str) -> None:
     async with Client(api.address) as client:
@@ -126,6 +128,7 @@ async def test_a_session_that_ended_elsewhere_is_refused_by_the_command_itself(a
 
 
 # --- shape ---
+@pytest.mark.slow
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
 async def test_what_is_no_request_is_an_invalid_argument(client: Client, method: str) -> None:
     with refused("INVALID_ARGUMENT", "request is malformed") as info:
@@ -175,6 +178,7 @@ async def test_z4_a_body_above_what_grpc_takes_at_once_is_refused_for_good_and_t
 
 
 # --- answers ---
+@pytest.mark.slow
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
 async def test_a_failure_is_never_ok_with_status_false(api: Api, client: Client, method: str) -> None:
     api.log.error = OutcomeUnknown("who knows")
@@ -312,6 +316,7 @@ async def test_refused_calls_are_counted_with_their_code(api: Api, client: Clien
 
 
 # --- memory ---
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "request_"),
     [

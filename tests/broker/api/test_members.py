@@ -112,6 +112,7 @@ async def test_a_right_that_was_taken_elsewhere_is_known_before_anything_changes
 
 
 # --- shape ---
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "request_", "field", "text"),
     [
@@ -334,6 +335,7 @@ async def test_a_refused_change_says_why_in_code_text_and_details(api: Api, call
     assert ("RetryInfo" in details) == passes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("raised", "code", "reason"),
     [

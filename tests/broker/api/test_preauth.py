@@ -42,6 +42,7 @@ async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
         yield serving
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", METHODS)
 async def test_calls_that_never_send_their_request_keep_nobody_out(api: Api, client: Client, method: str) -> None:
     async with unfinished_calls(api.address, method, 2 * CALLS_MAX):
@@ -51,6 +52,7 @@ async def test_calls_that_never_send_their_request_keep_nobody_out(api: Api, cli
     assert [body for _, body in await client.fetch("q")] == [b"a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", METHODS)
 async def test_calls_that_never_take_their_answer_keep_nobody_out(api: Api, client: Client, method: str) -> None:
     async with unfinished_calls(api.address, method, 2 * CALLS_MAX, request=b""):

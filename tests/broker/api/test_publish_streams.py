@@ -63,6 +63,7 @@ async def test_what_was_not_confirmed_is_stored_once_when_it_is_sent_again(clien
     assert len(await client.fetch("q")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_", "text"),
     [
@@ -141,6 +142,7 @@ async def test_a_publisher_of_large_messages_waits_before_it_fills_the_member(ap
         await writing
 
 
+@pytest.mark.slow
 async def test_a_member_keeps_little_that_it_has_not_read(api: Api, client: Client) -> None:
     body, sent = b"x" * 500_000, 0
     async with stream(client, "Publish") as publish:

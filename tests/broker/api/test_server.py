@@ -87,6 +87,7 @@ async def test_a_path_that_is_no_text_is_one_that_nobody_serves(api: Api, client
 
 
 # --- many calls ---
+@pytest.mark.slow
 @pytest.mark.parametrize("connections", [1, 5])
 async def test_thousands_of_calls_at_once_are_all_answered(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """What gRPC refuses by itself, old clients hand to their application."""
@@ -181,6 +182,7 @@ async def test_a_drain_lets_calls_in_flight_finish_and_takes_no_new_ones(api: Ap
         await draining
 
 
+@pytest.mark.slow
 async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients that call without a break have their answers, and then find the port closed."""
     monkeypatch.setattr(limits, "PORT_CLOSES_S_MAX", HANG_S)  # a slow machine closes it late …

@@ -54,6 +54,7 @@ async def test_a_batch_is_one_command_of_ranges(api: Api, client: Client, queue:
     assert (settled.batch, returned.batch) == (True, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("message_id", [FOREIGN, NEVER, bytes(16)])
 @pytest.mark.parametrize("method", ["ack", "nack"])
 async def test_an_unknown_id_is_not_found_by_its_text(

@@ -191,6 +191,7 @@ async def test_clusters_of_a_realm_accept_each_others_logins_and_logouts(options
 
 
 # --- Redis away ---
+@pytest.mark.slow
 async def test_without_redis_known_sessions_go_on_for_a_while_and_logins_wait_for_it(
     tmp_path: Path,
 ) -> None:

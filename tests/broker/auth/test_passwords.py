@@ -65,6 +65,7 @@ async def test_a_hash_verifies_its_own_password_only(hasher: PasswordHasher) -> 
     assert not await hasher.verify("", stored, deadline_s=DEADLINE_S)
 
 
+@pytest.mark.slow
 async def test_what_is_stored_is_scrypt_with_a_random_salt_of_its_own(hasher: PasswordHasher) -> None:
     first = await hasher.hash("pässword", deadline_s=DEADLINE_S)
     second = await hasher.hash("pässword", deadline_s=DEADLINE_S)

@@ -208,6 +208,7 @@ _documents = st.fixed_dictionaries(
 ).map(json.dumps)
 
 
+@pytest.mark.slow
 @given(raw=st.text() | _json.map(json.dumps) | _documents)
 def test_any_text_is_either_a_role_or_refused(raw: str) -> None:
     try:

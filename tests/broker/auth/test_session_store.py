@@ -22,6 +22,8 @@ from tests.support.ports import free_port
 from tests.support.redis_server import RedisServer
 from tests.support.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 TOKEN = b"#" * 32
 SESSION = StoredSession(TOKEN, "ann", b"random", 1, "cluster", 2)
 KEEP_MS = 3_600_000  # longer than any test

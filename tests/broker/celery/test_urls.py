@@ -52,6 +52,7 @@ def test_urls_of_other_brokers_are_parsed_as_before() -> None:
     assert Connection("amqp://guest@rabbit:1/shop").virtual_host == "shop"
 
 
+@pytest.mark.slow
 def test_kombu_knows_the_scheme_by_itself_and_other_programs_import_nothing_for_it() -> None:
     program = """
 import sys

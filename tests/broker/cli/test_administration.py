@@ -19,6 +19,8 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.refusals import refused
 from tests.support.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> None:
     assert (await typed("queues create orders --deliveries 1 --dead-letters"))[0] == 0

@@ -64,6 +64,7 @@ def test_version_loads_nothing_that_takes_long() -> None:
     assert done.stdout.splitlines()[-1] == "[]"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -203,6 +204,7 @@ def test_bash_completes_commands_options_and_paths(
     assert (done.stdout, done.stderr) == (f"{offered}\n", "")
 
 
+@pytest.mark.slow
 def test_a_reader_that_has_seen_enough_ends_any_command_without_a_word(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     for command in ("config check --set development=true", "version"):

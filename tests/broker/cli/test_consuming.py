@@ -20,6 +20,8 @@ from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.waiting import HANG_S, wait_for
 
+pytestmark = pytest.mark.slow
+
 MESSAGES = [b"order %d" % number for number in range(50)]
 
 

@@ -102,6 +102,7 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("more", "text"),
     [
@@ -159,6 +160,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
     assert "another" not in api.log.machine.role_names()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "text"),
     [
@@ -218,6 +220,7 @@ async def test_json_from_standard_input_is_applied(api: Api, typed: Typed, monke
 
 
 # --- deletions ---
+@pytest.mark.slow
 @pytest.mark.parametrize("content", ["", "# to come\n", "---\n", "null", "[]", "false", "0", "''", "{}", "queues:\n"])
 async def test_a_file_without_content_is_rejected(typed: Typed, file: Path, content: str) -> None:
     await typed(f"definitions apply {file}")

@@ -41,6 +41,7 @@ def typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     return type_in
 
 
+@pytest.mark.slow
 async def test_after_a_login_commands_need_no_arguments_until_it_ends(api: Api, typed: Typed, tmp_path: Path) -> None:
     dead = f"127.0.0.1:{free_port()}"
     logged_in = await typed(

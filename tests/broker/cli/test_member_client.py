@@ -51,6 +51,7 @@ def test_a_file_without_a_secret_is_named(
     assert line.startswith(f"sybline: {path}: ")
 
 
+@pytest.mark.slow
 def test_a_member_that_cannot_be_reached_is_one_line_and_status_1(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -84,6 +85,7 @@ async def test_a_token_is_used_and_stays(api: Api) -> None:
         assert api.log.machine.session_count() == before
 
 
+@pytest.mark.slow
 async def test_with_a_ca_the_command_talks_tls_and_shows_its_certificate() -> None:
     authority = Authority()
     server, own = authority.issue(), authority.issue(identity="")
@@ -139,6 +141,7 @@ async def test_what_a_session_held_is_settled_by_the_one_that_follows_it(api: Ap
         assert (await client.call("BatchAck", settled)).status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("passing", [NoLeader("x"), Behind("x"), OutcomeUnknown("x")])
 async def test_a_login_that_fails_for_a_while_is_repeated(api: Api, run: Run, passing: SyblineError) -> None:
     api.log.error = passing

@@ -55,6 +55,7 @@ def test_the_page_of_rest_names_each_short_route_with_its_method() -> None:
         assert f"`{route.call.replace('.', '/')}`" in row
 
 
+@pytest.mark.slow
 def test_each_command_beside_a_method_of_the_first_api_exists(capsys: pytest.CaptureFixture[str]) -> None:
     commands = {command for _, command, _ in rows("Messages") if command}
     assert len(commands) > 10
@@ -64,6 +65,7 @@ def test_each_command_beside_a_method_of_the_first_api_exists(capsys: pytest.Cap
         assert ended.value.code == 0, capsys.readouterr().err
 
 
+@pytest.mark.slow
 async def test_each_command_of_the_page_calls_the_methods_beside_it(
     api: Api, typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

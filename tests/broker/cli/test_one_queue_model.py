@@ -56,6 +56,7 @@ def create_as_the_old_client(api: Api, name: str, *, dead_letters: bool = False)
     api.log.apply(DeclareQueue(api.admin, name, name, size=100_000, retry_limit=0, dead_letter=dead_letters))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"max_messages": 7}, {"max_attempts": 0}, {"max_attempts": 2, "max_bytes": 0}])
 async def test_all_entry_points_create_the_same_queue(
     api: Api, site: Site, typed: Typed, tmp_path: Path, options: dict[str, Any]
@@ -111,6 +112,7 @@ async def test_the_original_api_accepts_a_queue_that_the_command_created(api: Ap
         await client.create_queue("a", size=100_000, retry_limit=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old_member", [False, True])
 async def test_programs_keep_declaring_queues_that_the_old_client_created(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, is_old_member: bool

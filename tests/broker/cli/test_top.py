@@ -17,6 +17,8 @@ from sybline.errors import NoLeader
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 
+pytestmark = pytest.mark.slow
+
 ENDS_S = 120.0
 
 

@@ -91,6 +91,7 @@ async def test_a_producer_can_change_its_own_password(
 
 
 # --- terminals ---
+@pytest.mark.slow
 async def test_names_and_bodies_cannot_control_the_terminal(api: Api, typed: Typed) -> None:
     name = "a\u202eb"
     assert "a\\u202eb" in (await typed(f"queues create {name}"))[1]
@@ -104,6 +105,7 @@ async def test_names_and_bodies_cannot_control_the_terminal(api: Api, typed: Typ
         assert load(printed)["messages"][0]["body"] == BODY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_terminal", [True, False])
 async def test_consume_escapes_for_a_terminal_and_gives_other_readers_the_exact_bytes(
     api: Api, typed: Typed, tmp_path: Path, is_terminal: bool

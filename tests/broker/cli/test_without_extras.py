@@ -15,6 +15,8 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 # Runs an entry point as if nothing were installed but the packages that the project needs without any extra.
 PROGRAM = """
 import importlib

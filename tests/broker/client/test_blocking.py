@@ -61,6 +61,7 @@ def is_interrupted(call: Callable[[], object], at: int) -> bool:
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", [take, work, send])
 def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
     call: Callable[[sybline.BlockingBroker], object], caplog: pytest.LogCaptureFixture

@@ -19,6 +19,8 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.python_client import WAIT_S, total
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 async def run(api: Api, program: str, directory: Path) -> str:
     """Return what a program prints. It reaches the member by a name, so that it has to resolve one."""

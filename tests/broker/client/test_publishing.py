@@ -63,6 +63,7 @@ async def test_messages_bring_the_headers_that_they_were_published_with(broker: 
         assert [(await anext(consumer)).headers for _ in sent] == sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_messages_of_any_mix_arrive_whole_and_in_order(broker: sybline.Broker, seed: int) -> None:
     rng = random.Random(seed)
@@ -83,6 +84,7 @@ async def test_messages_of_any_mix_arrive_whole_and_in_order(broker: sybline.Bro
                     assert (message.body, message.headers) == each, number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("headers", "error"),
     [
@@ -113,6 +115,7 @@ async def test_a_producer_goes_on_after_a_silent_day(api: Api, broker: sybline.B
     assert total(api) == 3
 
 
+@pytest.mark.slow
 async def test_a_producer_goes_on_after_others_took_its_place(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -298,6 +301,7 @@ async def test_a_message_with_an_idempotency_key_is_stored_once(api: Api, broker
     assert total(api) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end_of_stream", ["none", "by an old member", "by gRPC"])
 async def test_the_body_limit_is_that_of_the_cluster_and_a_larger_message_fails_alone(
     end_of_stream: str, monkeypatch: pytest.MonkeyPatch

@@ -15,6 +15,7 @@ from tests.support.python_client import connect, total
 from tests.support.waiting import wait_for
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", ["idle", "publishes", "consumes"])
 async def test_an_outage_and_its_end_are_noticed_and_logged_once_without_secrets(
     relay: Relay, use: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch

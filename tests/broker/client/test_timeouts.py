@@ -15,6 +15,8 @@ from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 SHORT_S = 0.2
 OTHER_LIMITS_S = 9.0  # attempts, pings and closing have longer limits of their own, which must not be what ends a call
 

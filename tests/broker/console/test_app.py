@@ -111,6 +111,7 @@ async def test_the_cluster_is_named_with_and_without_a_session(gateway: Gateway,
         assert json.loads((await ask(app, "/api/me", {}, method="GET", cookie=cookie)).body)["cluster"] == shown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "status"),
     [

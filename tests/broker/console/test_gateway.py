@@ -14,6 +14,7 @@ from tests.support.api_server import serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 
+@pytest.mark.slow
 async def test_a_member_that_hangs_is_asked_once_and_then_another() -> None:
     with socket.create_server(("127.0.0.1", 0)) as hanging:  # it never accepts a connection
         host, port = hanging.getsockname()

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from itertools import product
 from typing import Any
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
@@ -166,6 +167,7 @@ async def move(steps: list[Step], output: str) -> None:
         assert describe(new, orphans=orphans) == describe(old, orphans=orphans)
 
 
+@pytest.mark.slow
 @settings(max_examples=max(60, settings().max_examples // 2))
 @given(st.lists(STEPS, min_size=6, max_size=25), st.sampled_from(["yaml", "json"]))
 @example(

@@ -36,6 +36,8 @@ from tests.support.members import (
 )
 from tests.support.replicas import PASSWORD
 
+pytestmark = pytest.mark.slow
+
 ADMIN = BootstrapAdmin("root", PASSWORD)
 
 

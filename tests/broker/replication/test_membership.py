@@ -15,6 +15,8 @@ from tests.support.members import BRISK, DEADLINE_S, Group, Root, messages, numb
 from tests.support.ports import free_port
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 async def refused(call: "asyncio.Future[object] | object", reason: ChangeReason) -> None:
     with pytest.raises(ChangeRejected) as caught:

@@ -25,6 +25,8 @@ from tests.support.members import DEADLINE_S, Group, Root, messages, propose, ru
 from tests.support.node_table import Silent
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 CALLS = 2_000
 
 

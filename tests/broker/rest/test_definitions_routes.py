@@ -5,6 +5,7 @@ import pytest
 from tests.broker.rest.rest_site import Site
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "body"),
     [

@@ -30,6 +30,7 @@ async def wait_until_requeued(site: Site) -> None:
     assert await site.counts("orders") == (1, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("build", [Site.long_poll, generic_long_poll])
 async def test_a_long_poll_ends_when_its_caller_hangs_up(site: Site, build: Any) -> None:
     await site.create_queue("orders")

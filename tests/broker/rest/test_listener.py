@@ -16,6 +16,8 @@ from tests.support.connections import Connection, dialled, dialled_often
 from tests.support.ports import free_port
 from tests.support.waiting import wait_for, wait_until
 
+pytestmark = pytest.mark.slow
+
 IS_LEADER = b"GET /api/v1/info/isLeader HTTP/1.1\r\nhost: x\r\n\r\n"
 
 

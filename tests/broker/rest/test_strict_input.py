@@ -25,6 +25,7 @@ async def list_operations(site: Site) -> list[tuple[str, str, bool]]:
     ]
 
 
+@pytest.mark.slow
 async def test_every_route_rejects_what_it_does_not_read(site: Site) -> None:
     operations = await list_operations(site)
     assert len(operations) > 90
@@ -39,6 +40,7 @@ async def test_every_route_rejects_what_it_does_not_read(site: Site) -> None:
     assert len(site.api.log.proposed) == proposed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "body", "text"),
     [
@@ -72,6 +74,7 @@ async def test_a_password_of_the_wrong_type_is_not_quoted(site: Site) -> None:
         assert (response.status, "73195" in response.text) == (400, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [None, b"{}", b"null"])
 async def test_an_empty_body_is_accepted_where_none_is_read(site: Site, body: bytes | None) -> None:
     assert (await site.ask("GET", "/info/queues", body)).status == 200
@@ -138,6 +141,7 @@ async def test_an_empty_selection_purges_and_redrives_nothing(site: Site) -> Non
     assert (await site.ask("POST", "/queue/q/purge", {"all": True})).data == {"purged": "1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("character", ["ж", "\x01"])
 async def test_the_largest_body_is_accepted_when_all_of_it_is_escaped(site: Site, character: str) -> None:
     await site.create_queue("orders")

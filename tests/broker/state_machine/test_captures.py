@@ -11,6 +11,8 @@ from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues import moves, parking, ranges, runs
 from tests.support.command_log import Log, build_log
 
+pytestmark = pytest.mark.slow
+
 LENGTH = 160
 
 

@@ -15,6 +15,8 @@ from tests.support.checkpoints import Checkpoint
 from tests.support.cluster import ROOT
 from tests.support.command_log import Log, build_log
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(1, 7)
 LENGTH = 160
 LONG = 1_500

@@ -98,6 +98,7 @@ def test_a_piece_that_stays_does_not_keep_the_histories_of_those_that_left() -> 
     assert len(held._chunks[0].histories) < 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pieces_are_a_sorted_list_also_out_of_their_pages(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
@@ -176,6 +177,7 @@ def encoded(piece: MessageRange) -> bytes:
     return msgpack.encode(piece)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are_made_up(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -53,6 +53,7 @@ def test_a_log_of_the_first_release_leads_to_the_state_that_it_had_there() -> No
     assert hashlib.sha256(state.machine.dump()).hexdigest() == first_release.expected()["log"]["digest"]
 
 
+@pytest.mark.slow
 def test_a_data_directory_of_the_first_release_opens_with_the_state_that_it_had_there(tmp_path: Path) -> None:
     found = stored_state(THIS, first_release.unpack_member(tmp_path), cluster_id=first_release.CLUSTER_ID)
     assert {"last": found.last, "digest": found.digest} == first_release.expected()["member"]

@@ -8,6 +8,8 @@ import pytest
 from tests.simulation.disk import Crashed, SimulatedDisk
 from tests.support.journal_model import JournalModel, journal_on
 
+pytestmark = pytest.mark.slow
+
 
 def leader_with_image(entries: int, seed: int) -> JournalModel:
     """Return another member with a checkpoint, cold files, and some entries after the checkpoint."""

@@ -77,6 +77,7 @@ def restored(disk: SimulatedDisk, path: Path, data: bytes) -> SimulatedDisk:
     return copy
 
 
+@pytest.mark.slow
 def test_a_log_that_ends_at_any_byte_opens_with_the_whole_records_before_it() -> None:
     disk, states, _ = states_by_length(ONE_SEGMENT)
     data = disk.peek(FIRST)
@@ -91,6 +92,7 @@ def test_a_log_that_ends_at_any_byte_opens_with_the_whole_records_before_it() ->
         assert entries_of(reopen(torn)) == {**expected, journal.last: entry(journal.last, LAST_TERM)}
 
 
+@pytest.mark.slow
 def test_a_flipped_byte_anywhere_in_the_log_is_refused_or_cut_as_unfinished_but_never_served() -> None:
     disk, states, known_durable = states_by_length(ONE_SEGMENT)
     data = disk.peek(FIRST)
@@ -118,6 +120,7 @@ def try_to_open(disk: SimulatedDisk, options: JournalOptions = ONE_SEGMENT) -> J
         return error
 
 
+@pytest.mark.slow
 def test_after_a_clean_stop_no_flipped_byte_of_any_file_goes_unnoticed_or_changes_anything() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     assert save_state(journal, 4, b"the state")
@@ -232,6 +235,7 @@ def test_the_directory_of_another_cluster_or_member_is_refused(cluster: str, mem
         Journal.open("/data", cluster_id=cluster, member=member, files=disk)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["VOTE", "CURRENT", "gen-0000000001/log-0000000001"])
 def test_a_file_copied_from_another_cluster_is_refused(name: str) -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
@@ -346,6 +350,7 @@ def test_a_directory_is_used_by_one_process_at_a_time() -> None:
     journal_on(disk, options=ONE_SEGMENT).close()
 
 
+@pytest.mark.slow
 def test_an_image_with_any_byte_flipped_is_not_installed() -> None:
     from sybline.storage.journal import BadSnapshot
 

@@ -63,6 +63,7 @@ def test_after_a_failed_sync_everything_refuses_and_nothing_is_synced_again(oper
     assert journal.durable == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_what_a_failed_sync_left_in_the_page_cache_is_made_durable_or_dropped_at_start(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
@@ -78,6 +79,7 @@ def test_what_a_failed_sync_left_in_the_page_cache_is_made_durable_or_dropped_at
     model.restart(power=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_a_disk_that_fills_up_at_any_write_loses_nothing(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
@@ -144,6 +146,7 @@ def crash_on_a_full_disk(seed: int, crash_at: int | None, *, power: bool) -> int
     return steps
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
 @pytest.mark.parametrize("seed", range(6))
 def test_a_member_starts_without_a_free_byte_after_a_crash_at_any_file_operation(seed: int, power: bool) -> None:
@@ -197,6 +200,7 @@ def test_a_member_stops_and_starts_when_not_even_the_mark_of_a_clean_stop_fits()
     assert entries_of(journal_on(disk)) == {**held, journal.last: journal.entry(journal.last)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_a_sync_that_fails_while_the_log_is_opened_revives_nothing_and_loses_nothing(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
@@ -373,6 +377,7 @@ def test_a_read_error_is_an_error_and_not_an_empty_log() -> None:
     assert disk.exists(Path("/data/IDENTITY"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", range(1, 8))
 @pytest.mark.parametrize("seed", range(30))
 def test_a_vote_whose_sync_failed_and_a_power_loss_in_the_next_start_leave_one_whole_vote(seed: int, step: int) -> None:

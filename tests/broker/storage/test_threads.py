@@ -94,6 +94,7 @@ def switch_to_an_image(journal: Journal) -> Callable[[], object]:
     return lambda: finish_install(installation)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prepare", [vote, switch_to_an_image])
 async def test_a_member_ends_with_the_reason_if_its_loop_waits_for_a_disk_that_hangs(
     prepare: Callable[[Journal], Callable[[], object]], monkeypatch: pytest.MonkeyPatch

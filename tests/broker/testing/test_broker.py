@@ -17,6 +17,7 @@ RUN_S = 240.0
 WAIT_S = 60.0
 
 
+@pytest.mark.slow
 def test_the_test_of_the_documents_passes(tmp_path: Path) -> None:
     page = (ROOT / "docs/clients.md").read_text(encoding="utf-8")
     program = re.search(r"```python\n(import sybline\.testing\n.*?)```", page, flags=re.DOTALL)

@@ -47,6 +47,7 @@ def load(directory: Path, cluster_id: str) -> MemberTls:
     return loaded
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster_id", ODD_IDS)
 def test_a_member_with_an_odd_cluster_id_takes_new_certificates_and_those_of_the_first_release(
     tmp_path: Path, cluster_id: str

@@ -41,6 +41,8 @@ from tests.support.cluster import parse_metrics
 from tests.support.connections import dialled_often
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 DEADLINE_S = 60.0
 CHECK_S = 0.05
 LOCALHOST = "127.0.0.1"

@@ -203,6 +203,7 @@ _GOOD = material(_CA.issue(), _CA)
 
 
 # What is still parsed today, with a warning, will be an error of parsing one day: either is right.
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::cryptography.utils.CryptographyDeprecationWarning")
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(name=st.sampled_from(sorted(_GOOD)), at=st.floats(0, 1, exclude_max=True), flip=st.integers(1, 255))

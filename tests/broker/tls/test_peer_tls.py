@@ -150,6 +150,7 @@ async def test_a_member_can_be_identified_over_tls(pairing: Pairing, ca: Authori
             await one.transport.identify(f"127.0.0.1:{pairing.ports[2]}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "told"),
     [
@@ -265,6 +266,7 @@ async def test_strangers_that_never_begin_tls_do_not_keep_a_member_out(pairing: 
             await until(lambda: strangers[0][0].at_eof(), "the oldest is cut off")
 
 
+@pytest.mark.slow
 async def test_new_material_counts_from_the_next_connection_on(pairing: Pairing, ca: Authority) -> None:
     """Two phases: trust both CAs, then change certificates, then drop the old CA. Links live through all of it."""
     new = Authority()

@@ -91,6 +91,7 @@ BAD: dict[str, Callable[[Path, Authority], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", BAD)
 def test_a_broken_new_pair_is_refused_once_with_its_reason_and_the_old_one_stays(
     tmp_path: Path, ca: Authority, kind: str

@@ -9,6 +9,7 @@ import pytest
 from sybline_operator.cluster.broker_admin import AdminError, Credentials, GrpcAdmin
 
 
+@pytest.mark.slow
 def test_a_member_that_accepts_a_connection_and_is_silent_does_not_get_the_time_for_a_password() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         admin = GrpcAdmin([f"127.0.0.1:{silent.getsockname()[1]}"], Credentials("a", "b"))

@@ -103,6 +103,7 @@ def test_a_pod_has_as_long_to_end_as_its_member_takes_new_connections_and_more(
     assert pod["terminationGracePeriodSeconds"] == grace_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("live", "joins_after", "waits_s", "status"), [("", 6, 240, 0), ("", 1_000_000, 0, 0), ("stuck", 0, 240, 1)]
 )

@@ -82,6 +82,7 @@ def test_a_new_cluster_that_is_to_be_smaller_takes_messages_with_the_voters_that
     assert not isinstance(make_plan(Goal(1, "a"), seen).step, TakeMessages)
 
 
+@pytest.mark.slow
 def test_the_service_leads_to_no_member_before_a_majority_votes_and_always_afterwards(
     kube: Kube, see: Callable[[Observed], None]
 ) -> None:

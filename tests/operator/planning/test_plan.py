@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -57,6 +58,7 @@ def _never_shrinking(goals: list[Goal]) -> list[Goal]:
     return [replace(goal, storage_size=size) for goal, size in zip(goals, sizes, strict=True)]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     rounds=ROUNDS,

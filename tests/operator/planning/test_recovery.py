@@ -287,6 +287,7 @@ def test_a_survivor_that_started_without_its_order_is_restarted_once_more() -> N
     assert len(world.voters()) == 3
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     gone=st.sampled_from([(0, 1), (0, 2), (1, 2)]),

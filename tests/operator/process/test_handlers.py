@@ -194,6 +194,7 @@ asyncio.run(handlers.watch(ReconcileQueue(lambda *_: None, Metrics()), ("here",)
 """
 
 
+@pytest.mark.slow
 def test_a_fault_of_kopf_ends_the_process_although_it_cannot_stop(stub: WatchedStub, tmp_path: Path) -> None:
     """Otherwise it would be idle, but keep its Lease, and no operator would repair a cluster."""
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}

@@ -63,6 +63,7 @@ def rotate(kube: Kube, pod: PodSeen, *members: MemberSeen, replicas: int = 1) ->
     return report.status["phase"], report.is_quiet
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "pod", [PENDING, replace(PENDING, node="node"), EVICTED], ids=["pending", "stopped", "evicted"]
 )

@@ -116,6 +116,7 @@ async def connected(one: End, other: End) -> None:
     await until(lambda: bool(first._live) and bool(second._live), "both ends have a connection")
 
 
+@pytest.mark.slow
 async def test_frames_arrive_whole_and_in_order_both_ways(ports: dict[int, int]) -> None:
     rng = random.Random(5)
     sizes = [0, 1, 5, 255, 65_536, 1_000_000, limits.FRAME_BYTES_MAX - 1, 3, 300_000, 17]
@@ -343,6 +344,7 @@ async def test_the_newest_connection_of_a_peer_counts(ports: dict[int, int]) -> 
     assert one.inbox.events[:3] == [("connected", 3), ("disconnected", 3), ("connected", 3)]
 
 
+@pytest.mark.slow
 async def test_too_many_open_files_do_not_end_the_listener(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

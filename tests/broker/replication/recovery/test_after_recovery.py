@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from sybline import limits
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
@@ -13,6 +15,7 @@ BODY = bytes(limits.APPEND_BYTES_MAX // 2)
 MESSAGES = 5
 
 
+@pytest.mark.slow
 async def test_a_member_that_joins_after_a_recovery_belongs_to_the_new_cluster_also_after_its_restart(
     tmp_path: Path,
 ) -> None:

@@ -126,6 +126,7 @@ def test_a_damaged_disk_stops_the_start_instead_of_being_passed_over() -> None:
         carry_out(ORDER, files, DATA, options=OPTIONS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
 def test_killed_at_any_file_operation_the_next_start_with_the_order_finishes_it(power: bool) -> None:
     finished_by = set()

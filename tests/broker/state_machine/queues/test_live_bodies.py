@@ -53,6 +53,7 @@ def told_in_slices(machine: StateMachine, first: int, end: int, runs_max: int) -
     return positions, total
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_every_slice_tells_what_the_whole_state_holds(seed: int) -> None:
     rng = random.Random(seed)

@@ -86,6 +86,7 @@ def test_a_checkpoint_is_found_again_with_all_that_was_given() -> None:
     assert newest.total_bytes == sum(size for _, size in names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_page_files_stay_few_and_below_twice_the_needed_pages(seed: int) -> None:
     member = Member(seed)

@@ -78,6 +78,7 @@ def settled_down(broker: LoneBroker) -> None:
     broker.turn(20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [False, True], ids=["plain", "compressed"])
 def test_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stuck_message(compress: bool) -> None:
     options = JournalOptions(
@@ -151,6 +152,7 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     return journal
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_a_cold_file_is_noticed_and_of_a_sidecar_harmless() -> None:
     broker = broker_on()
     stuck = publish_and_settle_most(broker, 30, count=6)
@@ -215,6 +217,7 @@ def leftovers(names: set[str]) -> Iterator[set[str]]:
     yield from (set(ordered[::2]), set(ordered[1::2]), names)
 
 
+@pytest.mark.slow
 def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> None:
     broker = broker_on()
     gone: dict[str, bytes] = {}
@@ -374,6 +377,7 @@ def test_dead_files_go_although_there_is_no_room_to_rewrite_others() -> None:
     assert cold_names(broker) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_rewrite_that_finds_the_disk_full_keeps_what_was_and_works_later(seed: int) -> None:
     broker = broker_on(seed)
