@@ -27,7 +27,7 @@ from tests.support.refusals import refused
 NO_AUTH = "no valid auth token provided"
 AWAY = "session store is unreachable"
 _realms = count()
-pytestmark = pytest.mark.usefixtures("redis_has_time")
+pytestmark = [pytest.mark.usefixtures("redis_has_time"), pytest.mark.slow]  # they need Redis
 
 
 @pytest.fixture(scope="module")
@@ -191,7 +191,6 @@ async def test_clusters_of_a_realm_accept_each_others_logins_and_logouts(options
 
 
 # --- Redis away ---
-@pytest.mark.slow
 async def test_without_redis_known_sessions_go_on_for_a_while_and_logins_wait_for_it(
     tmp_path: Path,
 ) -> None:
