@@ -45,6 +45,7 @@ def test_files_that_cannot_be_used_are_named_with_their_key_and_the_reason(tmp_p
     assert pair.endswith("key values mismatch")
 
 
+@pytest.mark.slow  # it needs Redis
 async def test_a_running_member_follows_a_new_password_and_certificates_of_another_ca(tmp_path: Path) -> None:
     port = free_port()
     files = {key: tmp_path / key for key in ("password", "ca", "cert", "key")}

@@ -95,21 +95,21 @@ class QueuesServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListQueues(self, request, context):
-        """Queues by name. A user without a right to manage queues sees those that it may read, purge, look into or redrive.
+        """List queues by name. A user who may not manage queues sees those that it may consume, purge, peek at or redrive.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetQueue(self, request, context):
-        """One queue. Needs what ListQueues needs.
+        """Get one queue. Needs the same permissions as ListQueues.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateQueue(self, request, context):
-        """Create a queue. OK also if it is there with the same limits and keys. Needs CreateQueue, and AddRoutingKey for more
+        """Create a queue. Also OK if it exists with the same limits and keys. Needs CreateQueue, and AddRoutingKey for more
         than one routing key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -117,7 +117,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateQueue(self, request, context):
-        """Change the limits of a queue. Messages that are in it stay, also above a new limit. A program that creates the queue
+        """Change the limits of a queue. Its messages are kept, even above a new limit. A program that creates the queue
         with the earlier limits still gets OK. Needs CreateQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -125,7 +125,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteQueue(self, request, context):
-        """Delete a queue and all its messages; its dead-letter queue, too, if that is empty. OK also if it is not there. Needs
+        """Delete a queue and all its messages, and its dead-letter queue if that is empty. Also OK if it does not exist. Needs
         DeleteQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -133,21 +133,21 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BindQueue(self, request, context):
-        """Let a queue receive what is published to a routing key. Needs AddRoutingKey.
+        """Bind a queue to a routing key. Needs AddRoutingKey.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UnbindQueue(self, request, context):
-        """Undo BindQueue. The last routing key of a queue stays. Needs DeleteRoutingKey.
+        """Remove a binding. The last binding of a queue cannot be removed. Needs DeleteRoutingKey.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetQueueAccess(self, request, context):
-        """Say which users may publish to a queue, and which may read it. Needs ManageQueueAccess.
+        """Set which users may publish to a queue, and which may consume from it. Needs ManageQueueAccess.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -161,7 +161,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PeekMessages(self, request, context):
-        """Look at messages without taking them: consumers get them as if nobody had looked. Needs PeekQueue on the queue.
+        """Read messages without leasing them; delivery is not affected. Needs PeekQueue on the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,8 +169,8 @@ class QueuesServicer:
 
     def RedriveMessages(self, request, context):
         """Move dead letters back to where they came from, or to another queue, as new messages without failed attempts. Needs
-        RedriveQueue on the dead-letter queue, and on the other one. A repeat with the same syb-idempotency-key in the
-        metadata moves no more than the first call was to; the next call for the rest needs another key.
+        RedriveQueue on the dead-letter queue, and on the other one. A retry with the same syb-idempotency-key in the
+        metadata moves no more than the first call asked for; the next call for the rest needs another key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
