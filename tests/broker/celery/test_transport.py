@@ -27,6 +27,8 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_S, wait_for
 
+pytestmark = pytest.mark.slow
+
 ADMIN_IN_URL = f"{ADMIN}:{quote(ADMIN_PASSWORD)}"
 DAY_S = 24 * 3_600.0
 QUIET_S = 0.1

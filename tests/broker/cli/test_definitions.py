@@ -18,6 +18,8 @@ from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.client import logged_in
 
+pytestmark = pytest.mark.slow
+
 OTHER_PEPPER = write_password_hash(
     PasswordHash("scrypt", bytes(SALT_BYTES), 2, 1, 1, bytes(DIGEST_BYTES), bytes(PEPPER_CHECK_BYTES))
 )
@@ -102,7 +104,6 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("more", "text"),
     [
@@ -160,7 +161,6 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
     assert "another" not in api.log.machine.role_names()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "text"),
     [
@@ -220,7 +220,6 @@ async def test_json_from_standard_input_is_applied(api: Api, typed: Typed, monke
 
 
 # --- deletions ---
-@pytest.mark.slow
 @pytest.mark.parametrize("content", ["", "# to come\n", "---\n", "null", "[]", "false", "0", "''", "{}", "queues:\n"])
 async def test_a_file_without_content_is_rejected(typed: Typed, file: Path, content: str) -> None:
     await typed(f"definitions apply {file}")

@@ -39,6 +39,8 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.memory_membership import JOINER
 from tests.support.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 NEW = "host-9:1111"
 
 
@@ -47,7 +49,6 @@ def rows(text: str) -> list[list[str]]:
 
 
 # --- arguments ---
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -129,7 +130,6 @@ async def test_status_and_verdict_are_to_be_had_without_a_leader(
     assert json.loads(capsys.readouterr().out)["reason"] == "STOP_REASON_VIEW_UNCONFIRMED"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("refusal", [Behind("x"), Overloaded("pending proposals"), NotProposed("x"), DiskFull(2)])
 async def test_what_a_member_knows_itself_is_to_be_had_while_the_cluster_takes_no_logins(
     api: Api, run: Run, refusal: SyblineError
@@ -181,7 +181,6 @@ async def test_may_stop_answers_with_text_and_status(api: Api, run: Run, capsys:
 
 
 # --- adding ---
-@pytest.mark.slow
 async def test_add_waits_until_the_learner_has_caught_up_and_promotes_it(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -243,7 +242,6 @@ async def test_add_says_how_to_go_on_when_the_learner_takes_too_long(api: Api, m
         await run_command(parse("add", NEW, "--timeout", "60"), access)
 
 
-@pytest.mark.slow
 async def test_add_goes_on_while_others_change_the_configuration(api: Api, run: Run) -> None:
     """The promotion looks again; a version that is stale by then is no reason to give up."""
     refusals = [
@@ -288,7 +286,6 @@ async def test_a_version_that_is_given_is_sent_as_it_is(api: Api, run: Run) -> N
     assert await run("remove", "3", "--expected-version", "4") == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lost", [OutcomeUnknown("x"), DeadlinePassed("x")])
 async def test_a_change_whose_answer_was_lost_counts_as_made_once(api: Api, run: Run, lost: OutcomeUnknown) -> None:
     api.log.lost_change = lost
@@ -297,7 +294,6 @@ async def test_a_change_whose_answer_was_lost_counts_as_made_once(api: Api, run:
     assert len(api.log.changes) == 2
 
 
-@pytest.mark.slow
 async def test_a_change_is_sent_again_while_there_is_no_leader(api: Api, run: Run) -> None:
     api.log.refuse_next = [NoLeader("x"), ChangeRejected(ChangeReason.PENDING, "busy")]
     assert await run("remove", "3") == 0

@@ -29,6 +29,8 @@ from tests.support.ports import free_port
 from tests.support.replicas import batch
 from tests.support.waiting import HANG_S, wait_for
 
+pytestmark = pytest.mark.slow
+
 Run = Callable[..., Awaitable[int]]
 
 
@@ -63,7 +65,6 @@ def test_wrong_arguments_end_with_status_2(arguments: list[str], capsys: pytest.
     assert "usage: sybline" in capsys.readouterr().err
 
 
-@pytest.mark.slow
 async def test_ctrl_c_ends_a_publish_that_waits_for_its_next_line_and_its_session(api: Api) -> None:
     sessions = api.log.machine.session_count()
     ended = await asyncio.create_subprocess_exec(
@@ -98,7 +99,6 @@ async def test_what_is_published_is_consumed_in_order_and_settled(
     assert capfdbinary.readouterr().out == b""
 
 
-@pytest.mark.slow
 async def test_a_reader_that_has_seen_enough_is_no_error(run: Run, api: Api) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     command = f"{SYBLINE} consume orders --server {api.address} --user {ADMIN} | true; exit ${{PIPESTATUS[0]}}"
@@ -140,7 +140,6 @@ async def test_fewer_messages_than_asked_for_is_a_failure_after_the_time(
     assert printed.err.startswith(b"sybline: 1 of 2 messages came within 60 s")
 
 
-@pytest.mark.slow
 async def test_what_kept_messages_from_coming_in_time_is_told(
     api: Api,
     run: Run,
@@ -197,7 +196,6 @@ async def test_over_tls_with_the_ca_that_signed(tmp_path: Path, monkeypatch: pyt
         assert await asyncio.to_thread(main, ["publish", *arguments]) == 0
 
 
-@pytest.mark.slow
 async def test_tls_to_a_port_in_plain_text_is_one_line(api: Api, tmp_path: Path) -> None:
     ca = tmp_path / "ca.crt"
     ca.write_bytes(Authority().pem)

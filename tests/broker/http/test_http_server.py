@@ -22,6 +22,8 @@ from tests.support.cluster import parse_metrics
 from tests.support.connections import dialled, dialled_often
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.slow
+
 HOST = "127.0.0.1"
 
 
@@ -153,7 +155,6 @@ async def test_head_is_answered_without_a_body(site: Site, path: str) -> None:
     assert int(answer.headers["content-length"]) > 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/", "/livez/", "/LIVEZ", "/metrics/x", "/api/v1/info/routing/metrics", "/docs"])
 async def test_everything_else_is_not_found(site: Site, path: str) -> None:
     answer = await site.ask(path)
@@ -226,7 +227,6 @@ async def test_idle_connections_and_half_sent_requests_do_not_hold_up_the_stop(m
             assert await reader.read() == b""
 
 
-@pytest.mark.slow
 async def test_probes_are_answered_although_other_clients_hold_all_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest connections are cut off instead. Each takes an open file that storage may need."""
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 3)
@@ -259,7 +259,6 @@ def test_those_cut_off_while_they_open_leave_nothing_behind(monkeypatch: pytest.
         runner.run(flood())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("sent", [b"", b"GET /livez HTTP/1.1\r\nhost:"])
 async def test_connections_that_never_finish_a_request_are_closed(monkeypatch: pytest.MonkeyPatch, sent: bytes) -> None:
     """Otherwise they would use up the connections that probes need."""

@@ -14,6 +14,8 @@ from sybline.state_machine.commands import OpenSession
 from tests.broker.rest.rest_site import RestAnswer, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
+pytestmark = pytest.mark.slow
+
 
 def basic(user: str = ADMIN, secret: str = ADMIN_PASSWORD) -> dict[str, str]:
     return {"Authorization": "Basic " + base64.b64encode(f"{user}:{secret}".encode()).decode()}

@@ -14,6 +14,8 @@ from tests.broker.rest.rest_site import BODY_BYTES_MAX, HOST, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, SYBLINE
 from tests.support.memory_membership import JOINER
 
+pytestmark = pytest.mark.slow
+
 SEED = 21  # of schemathesis
 
 
@@ -70,7 +72,6 @@ async def test_the_console_of_the_original_finds_what_it_shows(site: Site) -> No
     assert (await site.ask("GET", "/info/queues")).status == 401
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shown", "message"),
     [
@@ -180,7 +181,6 @@ async def test_definitions_are_exported_and_applied_as_json(site: Site) -> None:
     assert (await site.ask("POST", "/definitions?dry_run=yes", {"queues": {"new": {}}})).status == 400
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sent", "status", "text"),
     [
@@ -197,7 +197,6 @@ async def test_wrong_definitions_change_nothing(site: Site, sent: object, status
     assert (await site.ask("GET", "/definitions")).data == before.data
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "status", "text"),
     [
@@ -275,7 +274,6 @@ async def test_the_description_names_every_method_and_only_schemas_that_are_ther
     assert named <= set(schemas)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1_800)  # some 25 s, if the machine has nothing else to do
 async def test_schemathesis_finds_no_answer_that_the_description_lacks_and_no_request_that_breaks_a_member(
     site: Site,

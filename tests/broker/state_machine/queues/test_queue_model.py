@@ -1,5 +1,6 @@
 """The state machine against the plain model: any sequence of commands, the same answers and the same contents."""
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -239,4 +240,4 @@ QueuesAgainstModel.TestCase.settings = settings(
 )
 OldQueuesAgainstModel.TestCase.settings = settings(QueuesAgainstModel.TestCase.settings, max_examples=30)
 TestQueuesAgainstModel = QueuesAgainstModel.TestCase
-TestOldQueuesAgainstModel = OldQueuesAgainstModel.TestCase
+TestOldQueuesAgainstModel = pytest.mark.slow(OldQueuesAgainstModel.TestCase)
