@@ -117,7 +117,7 @@ def test_kubectl_explains_every_part(api: KubernetesApi) -> None:
     said = run(["kubectl", "explain", "syb", "--recursive", "--api-version", f"{GROUP}/{VERSION}"])
     assert "networkPolicy" in said
     said = run(["kubectl", "explain", "syb.spec.networkPolicy.clients"])
-    assert "if the list is empty, none may" in " ".join(said.split())
+    assert "DESCRIPTION: NetworkPolicy peers" in " ".join(said.split())
 
 
 # --- the operator's result ---
