@@ -79,7 +79,13 @@ async def test_greenlets_share_a_broker_and_no_event_loop_runs_in_their_thread(
 ) -> None:
     if find_spec(library) is None:
         needs.missing(f"no {library}: run `make sync`")
-    assert await run(api, PATCHES[library] + GREEN, tmp_path) == "50 Django may query\nWARNING\nunavailable\n"
+    printed = (await run(api, PATCHES[library] + GREEN, tmp_path)).splitlines()
+    # With Python 3.14, eventlet warns about a lock of the standard library in every program.
+    assert [line for line in printed if "were not greened" not in line] == [
+        "50 Django may query",
+        "WARNING",
+        "unavailable",
+    ]
     assert total(api) == 0
 
 
