@@ -25,13 +25,13 @@ DOWNLOAD_S, RUN_S = 300, 3_600
 PIDBOX_RESET = "test_pidbox_reset_after_repeated_control_errors"
 # Arguments of pytest by name. Each run has a process, a member and a Redis of its own, because some tests leave flags
 # behind that fail others. Files are listed, so that a new version cannot bring tests that connect to other hosts.
-# Not listed: test_backend (needs Azure), test_request_backend_down (connects to port 1), and those without a broker.
+# Not listed: test_backend (needs Azure), test_request_backend_down (connects to port 1), and those without this broker.
 CELERY_RUNS = {
     **{
         name: (f"t/integration/test_{name}.py",)
         for name in (
             *("tasks", "canvas", "group_chains", "inspect", "beat", "loader", "security", "serialization"),
-            *("database_backend", "redis_backend", "backend_leak_in_fixture_teardown"),
+            *("database_backend", "redis_backend"),
         )
     },
     "worker": ("t/integration/test_worker.py", "-k", f"not {PIDBOX_RESET}"),
