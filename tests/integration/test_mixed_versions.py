@@ -79,12 +79,7 @@ async def test_an_upgrade_from_the_first_release_under_load_and_back_before_the_
         await cluster.restart()
         for member in (1, 3):
             await replace_program(cluster, member, THIS)
-
-        async def risen() -> bool:
-            seen = await membership(cluster, 2)
-            return seen.state_version == versions.KNOWN and not seen.state_version_held_back_because
-
-        await wait_until(risen, what="the version of the state rises")
+        await wait_for_newest_version(cluster)
         await load.stop()
         await load.log_out()  # so that nothing is leased any more
         drained = await load.drain(quiet_s=1.0)
@@ -92,13 +87,6 @@ async def test_an_upgrade_from_the_first_release_under_load_and_back_before_the_
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
     print(f"seed {SEED}: {report.summary()}")
-
-    await wait_for(
-        lambda: all("checkpoint_written" in m.log_text().rpartition("--- start")[2] for m in cluster.members.values()),
-        what="checkpoints of the new version",
-    )
-    upgraded = await states(cluster, dict.fromkeys(cluster.members, THIS))
-    assert len({state.digest for state in upgraded.values()}) == 1, f"seed {SEED}: {upgraded}"
     await refuses_to_go_back(cluster, first)
 
 
@@ -113,21 +101,38 @@ async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluste
             await replace_program(cluster, member, release)
         mixed = await states(cluster, {1: second, 2: THIS, 3: second})
         assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
+        assert {state.version for state in mixed.values()} == {2}
         await cluster.restart()
         for member in (1, 3):
             await replace_program(cluster, member, THIS)
+        await wait_for_newest_version(cluster)
         await load.stop()
         await load.log_out()
         drained = await load.drain(quiet_s=1.0)
     report = check(load.history, drained=drained, lease_s=LIGHT.lease_s)
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
+    await refuses_to_go_back(cluster, second)
 
 
-async def refuses_to_go_back(cluster: Cluster, first: Release) -> None:
-    """The first release ends at its start with the reason, and the member goes on with the later one."""
+async def wait_for_newest_version(cluster: Cluster) -> None:
+    async def risen() -> bool:
+        seen = await membership(cluster, 2)
+        return seen.state_version == versions.KNOWN and not seen.state_version_held_back_because
+
+    await wait_until(risen, what="the version of the state rises")
+
+
+async def refuses_to_go_back(cluster: Cluster, earlier: Release) -> None:
+    """An earlier release ends at its start with the reason, and the member goes on with the later one."""
+    await wait_for(
+        lambda: all("checkpoint_written" in m.log_text().rpartition("--- start")[2] for m in cluster.members.values()),
+        what="checkpoints of the new version",
+    )
+    upgraded = await states(cluster, dict.fromkeys(cluster.members, THIS))
+    assert len({state.digest for state in upgraded.values()}) == 1, f"seed {SEED}: {upgraded}"
     member = cluster[1]
-    member.program = first.program
+    member.program = earlier.program
     member.start()
     assert await asyncio.to_thread(member.wait_stopped) in (START_STATUS, FAIL_STOP_STATUS)
     assert "the checkpoint cannot be read by this version" in member.log_text().splitlines()[-1]

@@ -104,8 +104,9 @@ class CommandLog:
             self._append(self._login(user))
         makers, weights = zip(*self._makers, strict=True)
         while len(self.log) < length:
-            if len(self.log) == length // 3:  # the rules of each version apply to a part of the log
-                self._append(RaiseVersion(versions.KNOWN))
+            # The rules of each version apply to a part of the log, and those of the newest to the largest part.
+            if self._machine.version < min(versions.FIRST + 4 * len(self.log) // length, versions.KNOWN):
+                self._append(RaiseVersion(self._machine.version + 1))
             if not self._able():
                 self._append(self._login("root"))
             self._append(self._rng.choices(makers, weights)[0]())

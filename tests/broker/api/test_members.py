@@ -290,7 +290,7 @@ async def test_a_member_of_another_cluster_is_not_added(api: Api, call: Call) ->
 
 async def test_a_member_with_a_program_that_is_too_old_for_the_state_is_not_added(api: Api, call: Call) -> None:
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", 0, known_state_version=1)
-    with refused("FAILED_PRECONDITION", "too old for this cluster, whose state version is 2") as info:
+    with refused("FAILED_PRECONDITION", f"too old for this cluster, whose state version is {versions.KNOWN}") as info:
         await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     assert reason_of(info.value) == "MEMBERS_TOO_OLD"
     assert api.log.changes == []

@@ -144,7 +144,7 @@ async def test_a_file_with_a_change_that_some_members_do_not_know_changes_nothin
     assert (status, api.log.machine.credential("shop")) == (2, None)
     assert "limits of queue orders: all members have to know this call first" in said
     assert "`sybline members list` names those" in said
-    state.version = 2
+    state.version = 3
     assert (await typed(f"definitions apply {file}"))[0] == 0
 
 

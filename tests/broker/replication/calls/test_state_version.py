@@ -9,6 +9,7 @@ from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.state_version import CHECK_INTERVAL_S, StateVersion, held_back_because
 from sybline.replication.counters import Counters
+from sybline.state_machine import versions
 from sybline.state_machine.commands import Command, RaiseVersion
 from sybline.state_machine.machine import StateMachine
 from tests.support.manual_clock import ManualClock
@@ -32,7 +33,7 @@ class Case:
         self.version = StateVersion(clock=self.clock, state=self.state, membership=self.members.membership)
 
     def raise_version(self) -> None:
-        self.state.apply(1, 1, encode_request(0, 0, 0, RaiseVersion(2)))
+        self.state.apply(1, 1, encode_request(0, 0, 0, RaiseVersion(versions.KNOWN)))
 
 
 def test_the_leader_raises_the_version_once_all_members_know_it() -> None:
@@ -41,7 +42,9 @@ def test_the_leader_raises_the_version_once_all_members_know_it() -> None:
     assert case.version.to_raise(0.0) is None
     case.members.known_versions = {}
     assert case.version.to_raise(CHECK_INTERVAL_S / 2) is None, "it looks now and then only"
-    assert case.version.to_raise(CHECK_INTERVAL_S) == 2
+    assert case.version.to_raise(CHECK_INTERVAL_S) == versions.KNOWN
+    case.members.known_versions = {3: 2}
+    assert case.version.to_raise(5 * CHECK_INTERVAL_S) == 2, "it rises as far as the oldest member allows"
     case.raise_version()
     assert case.version.to_raise(10 * CHECK_INTERVAL_S) is None
 
