@@ -97,6 +97,27 @@ spec:
                     required: [name]
                     properties:
                       name: {type: string, description: Name of the Secret., minLength: 1, maxLength: 253}
+                commonMetadata:
+                  description: >-
+                    Labels and annotations of every object that the operator creates for this cluster, including pods,
+                    claims and Secrets. A change restarts no member. More specific fields, such as podTemplate.labels,
+                    override them.
+                  type: object
+                  properties:
+                    labels:
+                      description: Labels of every object. The operator's own labels cannot be replaced.
+                      type: object
+                      maxProperties: 64
+                      additionalProperties: {type: string, maxLength: 63, pattern: "^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$"}
+                      x-kubernetes-validations: &own
+                        - rule: self.all(key, !key.startsWith('sybline.io/'))
+                          message: names that begin with sybline.io/ are the operator's
+                    annotations:
+                      description: Annotations of every object.
+                      type: object
+                      maxProperties: 64
+                      additionalProperties: {type: string}
+                      x-kubernetes-validations: *own
                 resources:
                   description: >-
                     Compute resources of each member. Messages are stored on disk, so little memory is needed. Defaults
@@ -319,9 +340,7 @@ spec:
                       type: object
                       maxProperties: 64
                       additionalProperties: {type: string}
-                      x-kubernetes-validations: &own
-                        - rule: self.all(key, !key.startsWith('sybline.io/'))
-                          message: names that begin with sybline.io/ are the operator's
+                      x-kubernetes-validations: *own
                 scheduling:
                   description: Scheduling constraints of the members, as in a pod spec.
                   type: object

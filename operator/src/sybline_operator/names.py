@@ -11,7 +11,9 @@ FIELD_MANAGER: Final = "sybline-operator"
 # The labels of the operator's pods, as the chart sets them.
 OPERATOR_LABELS: Final = {"app.kubernetes.io/name": "sybline-operator"}
 
+# Among pods, only members have this label, because users select members by it alone, for example to spread them.
 CLUSTER_LABEL: Final = "sybline.io/cluster"
+PART_OF_LABEL: Final = "sybline.io/part-of"  # Names the cluster on all of its other pods.
 INSTANCE_LABEL: Final = "app.kubernetes.io/instance"
 TEMPLATE_ANNOTATION: Final = "sybline.io/template"  # hash of the pod template a pod was made from
 DEFINITIONS_ANNOTATION: Final = "sybline.io/definitions"  # digest of the file with which a pod is to start
@@ -120,8 +122,11 @@ class Names:
 
     @property
     def console_selector(self) -> dict[str, str]:
-        """Return the selector of the console's pods, which must not match members."""
-        return {"app.kubernetes.io/name": "sybline-console", CLUSTER_LABEL: self.cluster}
+        return self.component_selector("console")
+
+    def component_selector(self, component: str) -> dict[str, str]:
+        """Return the selector of pods that are not members. It shares no label with the members' selector."""
+        return {"app.kubernetes.io/name": f"sybline-{component}", PART_OF_LABEL: self.cluster}
 
     @property
     def secrets(self) -> frozenset[str]:

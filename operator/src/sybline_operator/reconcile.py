@@ -14,6 +14,7 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
+from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_workload
 from sybline_operator.cluster.given_definitions import read_definitions
@@ -153,7 +154,7 @@ class _Reconcile:
             self._api,
             names,
             self._body,
-            storage_size=spec.storage.size,
+            spec=spec,
             now=self._context.now(),
             new_admin=certificates.new_admin,
         )
@@ -392,9 +393,10 @@ class _Reconcile:
             writes.append(partial(delete_ours, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
         if not policy.enabled:
             writes.append(partial(delete_ours, api, wanted, *network.POLICY, wanted.names.network_policy))
+        writes += self._owner_writes(seen)  # first, because they fail if a claim has changed since it was read
+        writes += common_metadata_writes(api, wanted)
         writes += [partial(keep_from_pruning, api, wanted.names, secret) for secret in wanted.names.lasting_secrets]
         writes.append(partial(repair_workload, api, wanted, seen, template=self._template))
-        writes += self._owner_writes(seen)
         return filter(None, map(refusal, writes))
 
     def _owner_writes(self, seen: Observed) -> list[Callable[[], object]]:

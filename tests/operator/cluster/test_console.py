@@ -22,6 +22,7 @@ class Server:
 
     def __init__(self, error: int = 0) -> None:
         self.error = error
+        self.deleted: list[str] = []
         self.objects: dict[str, Json] = {}
 
     def _check(self) -> None:
@@ -39,6 +40,7 @@ class Server:
 
     def delete(self, _: str, kind: str, *__: str, uid: str) -> bool:
         del self.objects[kind]
+        self.deleted.append(kind)
         return True
 
 
@@ -59,9 +61,20 @@ def test_the_objects_come_and_go_with_the_spec() -> None:
 def test_members_let_the_console_in_and_do_not_take_it_for_a_member() -> None:
     there = wanted(console={"enabled": True}, networkPolicy={"clients": []})
     labels = deployment(there)["spec"]["template"]["metadata"]["labels"]
-    assert not NAMES.selector.items() <= labels.items()
+    assert not NAMES.selector.items() & labels.items()  # users select members by one of these labels alone
     sources = [source for rule in network_policy(there)["spec"]["ingress"] for source in rule.get("from", ())]
-    assert {"podSelector": {"matchLabels": labels}} in sources
+    assert {"podSelector": {"matchLabels": NAMES.console_selector}} in sources
+    assert NAMES.console_selector.items() <= labels.items()
+
+
+def test_a_deployment_with_the_selector_of_release_0_2_0_is_replaced() -> None:
+    server = Server()
+    keep(server, enabled=True)
+    old = {"matchLabels": {"app.kubernetes.io/name": "sybline-console", "sybline.io/cluster": "orders"}}
+    server.objects["Deployment"]["spec"]["selector"] = old
+    keep(server, enabled=True)
+    assert server.deleted == ["Deployment"]
+    assert server.objects["Deployment"]["spec"]["selector"] == {"matchLabels": NAMES.console_selector}
 
 
 def test_a_refusal_is_a_condition_and_an_operator_without_the_right_is_quiet_until_asked() -> None:

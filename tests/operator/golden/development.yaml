@@ -224,6 +224,7 @@ spec:
     metadata:
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        kubectl.kubernetes.io/default-container: broker
         sybline.io/made-of: '{"definitions":"","extras":"5986113224417b71","image":"sybline:0.1.0","resources":{"requests":{"cpu":"20m","memory":"96Mi"}},"scheduling":"44136fa355b3678a","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders-dev","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"tls":{"enabled":false}},"spec":"f917b1a941106c8b"}'
         sybline.io/template: 60acb6d70c0d3493
       labels:

@@ -229,6 +229,7 @@ spec:
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
         example.com/owner: shop
+        kubectl.kubernetes.io/default-container: broker
         sybline.io/made-of: '{"definitions":"","extras":"30d74f34c74da479","image":"registry.example/sybline:1.2.3","resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","ephemeral-storage":"64Mi","memory":"1Gi"}},"scheduling":"9b49b101faf09e34","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"grpc":{"drain_s":120},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"redis":{"addresses":"rediss://sentinel-0.redis,rediss://sentinel-1.redis:26380","ca_file":"/etc/sybline/redis/ca","cert_file":"/etc/sybline/redis/cert","key_file":"/etc/sybline/redis/key","master_name":"main","mode":"sentinel","password_file":"/etc/sybline/redis/password","sentinel_password_file":"/etc/sybline/redis/sentinel_password","sentinel_username":"watcher","username":"sybline"},"sessions":{"realm":"shop","store":"redis"},"tls":{"ca_file":"/etc/sybline/tls/ca.crt","cert_file":"/etc/sybline/tls/tls.crt","client_auth":"required","enabled":true,"key_file":"/etc/sybline/tls/tls.key"}},"spec":"cc69d301989bc269"}'
         sybline.io/template: 1b0a6c652d7ba488
       labels:
@@ -521,7 +522,7 @@ spec:
     - podSelector:
         matchLabels:
           app.kubernetes.io/name: sybline-console
-          sybline.io/cluster: orders
+          sybline.io/part-of: orders
     ports:
     - port: 2221
       protocol: TCP
@@ -609,12 +610,16 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: sybline-console
-      sybline.io/cluster: orders
+      sybline.io/part-of: orders
   template:
     metadata:
+      annotations:
+        kubectl.kubernetes.io/default-container: console
       labels:
+        app.kubernetes.io/component: console
+        app.kubernetes.io/managed-by: sybline-operator
         app.kubernetes.io/name: sybline-console
-        sybline.io/cluster: orders
+        sybline.io/part-of: orders
     spec:
       automountServiceAccountToken: false
       containers:
@@ -708,7 +713,7 @@ spec:
     targetPort: http
   selector:
     app.kubernetes.io/name: sybline-console
-    sybline.io/cluster: orders
+    sybline.io/part-of: orders
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

@@ -225,6 +225,7 @@ spec:
     metadata:
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        kubectl.kubernetes.io/default-container: broker
         sybline.io/made-of: '{"definitions":"","extras":"c61c47c2979c7475","image":"sybline:0.1.0","resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"250m","memory":"512Mi"}},"scheduling":"2a037e188ef72ee9","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"tls":{"ca_file":"/etc/sybline/tls/ca.crt","cert_file":"/etc/sybline/tls/tls.crt","client_auth":"none","enabled":true,"key_file":"/etc/sybline/tls/tls.key"}},"spec":"fb549b08f3133154"}'
         sybline.io/template: 9c8efdc176a071be
       labels:

@@ -226,6 +226,7 @@ spec:
     metadata:
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        kubectl.kubernetes.io/default-container: broker
         sybline.io/made-of: '{"definitions":"","extras":"159af7ea48fa1eec","image":"sybline:0.1.0","resources":{},"scheduling":"44136fa355b3678a","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"redis":{"addresses":"redis","mode":"single","password_file":"/etc/sybline/redis/password","username":"sybline"},"sessions":{"realm":"shop","store":"redis"},"tls":{"ca_file":"/etc/sybline/tls/ca.crt","cert_file":"/etc/sybline/tls/tls.crt","client_auth":"none","enabled":true,"key_file":"/etc/sybline/tls/tls.key"}},"spec":"59914b5692a6fc51"}'
         sybline.io/template: 4f19fdc98939dd8b
       labels:

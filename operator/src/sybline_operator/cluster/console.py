@@ -24,6 +24,7 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted) -> Condition:
     try:
         if asked.enabled:
             apply_if_changed(api, wanted.names, console.service(wanted))
+            _delete_if_selector_differs(api, wanted)
             apply_if_changed(api, wanted.names, console.deployment(wanted))
         else:
             delete_ours(api, wanted, *console.DEPLOYMENT, name)
@@ -39,3 +40,10 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted) -> Condition:
             raise
         return Condition(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
     return Condition(CONDITION, True, "ConsoleApplied") if asked.enabled else not_asked
+
+
+def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:
+    """Delete a Deployment of release 0.2.0, whose pods have the members' label. A selector is immutable."""
+    found = api.get(*console.DEPLOYMENT, wanted.names.namespace, wanted.names.console)
+    if found is not None and found["spec"]["selector"] != {"matchLabels": wanted.names.console_selector}:
+        delete_ours(api, wanted, *console.DEPLOYMENT, wanted.names.console)

@@ -99,7 +99,8 @@ def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wante
         case ReplaceWorkload():
             key = ("apps/v1", "StatefulSet", names.namespace, names.stateful_set)
             api.delete(*key, uid=step.uid, orphan=True)
-            return f"Replacing the StatefulSet for disks of {step.size}; its pods stay"
+            what = f"disks of {step.size}" if step.size else "the labels and annotations of new claims"
+            return f"Replacing the StatefulSet for {what}; its pods stay"
         case BeginRecovery() | FenceMember() | OrderRecovery() | CancelRecovery() | FinishRecovery():
             return _recover(step, api, wanted)
         case _:
@@ -256,6 +257,7 @@ def _workload(wanted: Wanted, seen: Observed, *, replicas: int, template: Json |
         template=template or applied or workload.pod_template(wanted),
         storage_size=template_size(wanted.spec.storage.size, seen),
         storage_class=wanted.spec.storage.class_name if found is None else found.storage_class,
+        claim_metadata=None if found is None else found.claim_metadata,
         generation=changes + (found.generation if found is not None else 0),
     )
 

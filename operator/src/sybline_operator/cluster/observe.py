@@ -27,7 +27,7 @@ from sybline_operator.manifests.common import is_being_deleted, is_ours
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
 from sybline_operator.manifests.network import is_open, outside_address
-from sybline_operator.manifests.workload import template_hash
+from sybline_operator.manifests.workload import is_claim_metadata_current, template_hash
 from sybline_operator.names import CLIENT_PORT, KIND, LEFT_ANNOTATION, TEMPLATE_ANNOTATION, Names
 from sybline_operator.planning.losses import was_open
 from sybline_operator.planning.observation import (
@@ -41,6 +41,7 @@ from sybline_operator.planning.observation import (
     WorkloadSeen,
 )
 from sybline_operator.resource.pod_rules import BROKER
+from sybline_operator.resource.spec import ClusterSpec
 
 AdminFactory = Callable[[Sequence[str], Credentials], BrokerAdmin | None]
 _SLOW_REASONS: Final = {"ContainerCreating", "PodInitializing", ""}  # normal reasons during a start
@@ -54,18 +55,17 @@ _QUOTA: Final = re.compile(
 
 @contextmanager
 def observe(
-    api: KubernetesApi, names: Names, resource: Json, *, storage_size: str, now: str, new_admin: AdminFactory
+    api: KubernetesApi, names: Names, resource: Json, *, spec: ClusterSpec, now: str, new_admin: AdminFactory
 ) -> Iterator[tuple[Observed, BrokerAdmin | None]]:
     """Yield the observed state of the cluster, and an admin client if a member is running.
 
     `resource` is the SyblineCluster with the status of the last reconcile. Objects of an earlier resource with the same
-    name count as being deleted. `storage_size` is the desired volume size; a dry run checks whether smaller volumes can
-    be expanded.
+    name count as being deleted. Dry runs check whether the volumes and their template can become what `spec` asks for.
 
     Raises:
         ApiError: the API server does not respond.
     """
-    namespace = names.namespace
+    namespace, storage_size = names.namespace, spec.storage.size
     owner_uid, status = resource["metadata"]["uid"], resource.get("status", {})
     bootstrapped_uid = int(status.get("clusterUid") or 0)
     seed = api.get("v1", "ConfigMap", namespace, names.seed_config_map)
@@ -84,8 +84,10 @@ def observe(
     admin = new_admin(targets, credentials) if credentials is not None and targets else None
     try:
         found = _workload(workload, owner_uid)
-        if workload is not None and found is not None and is_more(storage_size, found.storage_size):
-            found = replace(found, refused=_dry_run_recreation(api, workload))
+        if workload is not None and found is not None:
+            is_old = not is_claim_metadata_current(found.claim_metadata, spec.common_metadata)
+            if is_old or is_more(storage_size, found.storage_size):
+                found = replace(found, has_old_claim_metadata=is_old, refused=_dry_run_recreation(api, workload))
         service = _client_service(api, names)
         seen = Observed(names, found, pods)
         seen = replace(
@@ -137,13 +139,15 @@ def _workload(found: Json | None, owner_uid: str) -> WorkloadSeen | None:
     if found is None:
         return None
     template = found["spec"]["template"]
-    claim = found["spec"]["volumeClaimTemplates"][0]["spec"]
+    claim_template = found["spec"]["volumeClaimTemplates"][0]
+    claim = claim_template["spec"]
     return WorkloadSeen(
         replicas=found["spec"]["replicas"],
         template=template,
         template_hash=template_hash(template),
         storage_size=str(claim["resources"]["requests"]["storage"]),
         storage_class=claim.get("storageClassName"),
+        claim_metadata={key: value for key, value in claim_template["metadata"].items() if value},
         uid=found["metadata"]["uid"],
         generation=found["metadata"]["generation"],
         left=found["metadata"].get("annotations", {}).get(LEFT_ANNOTATION, ""),

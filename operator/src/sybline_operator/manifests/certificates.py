@@ -6,6 +6,7 @@ from typing import Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, metadata
+from sybline_operator.manifests.user_metadata import with_user_metadata
 
 TLS_DIRECTORY: Final = "/etc/sybline/tls"
 CERTIFICATE_API: Final = "cert-manager.io/v1"
@@ -84,7 +85,7 @@ def certificate(wanted: Wanted) -> Json:
         "spec": {
             "secretName": names.issued_secret,
             # The Secret has no owner, and stays until it is deleted by its label.
-            "secretTemplate": {"labels": names.labels},
+            "secretTemplate": with_user_metadata({"labels": names.labels}, wanted.spec.common_metadata),
             "issuerRef": tls.issuer_ref.model_dump(),
             "dnsNames": [host for host in hosts if not _is_address(host)],
             **({"ipAddresses": addresses} if addresses else {}),

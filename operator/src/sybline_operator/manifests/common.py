@@ -4,11 +4,16 @@ import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.names import GROUP, KIND, VERSION, Names
+from sybline_operator.manifests.user_metadata import with_user_metadata
+from sybline_operator.names import FIELD_MANAGER, GROUP, KIND, VERSION, Names
+from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.spec import ClusterSpec
+
+# Without it, `kubectl exec` and `kubectl logs` choose the first container, which may be an injected sidecar.
+DEFAULT_CONTAINER_ANNOTATION: Final = "kubectl.kubernetes.io/default-container"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,15 +50,24 @@ class Wanted:
         return self.spec.image or self.default_image
 
 
-def metadata(wanted: Wanted, name: str, *, annotations: dict[str, str] | None = None) -> Json:
-    """Return the metadata of an object that the resource owns."""
-    return {
-        "name": name,
-        "namespace": wanted.names.namespace,
-        "labels": wanted.names.labels,
-        "ownerReferences": [wanted.owner.reference()],
-        **({"annotations": annotations} if annotations else {}),
+def metadata(
+    wanted: Wanted, name: str, *, labels: dict[str, str] | None = None, annotations: dict[str, str] | None = None
+) -> Json:
+    """Return the metadata of an object that the resource owns. `labels` and `annotations` override the common ones."""
+    own = Metadata(labels={**(labels or {}), **wanted.names.labels}, annotations=annotations or {})
+    about = {"name": name, "namespace": wanted.names.namespace, "ownerReferences": [wanted.owner.reference()]}
+    return with_user_metadata({**about, **own.model_dump()}, wanted.spec.common_metadata, overridden_by=own)
+
+
+def pod_metadata(wanted: Wanted, component: str) -> Json:
+    """Return the metadata of a pod that is not a member. `component` is also the name of its main container."""
+    labels = {
+        **wanted.names.component_selector(component),
+        "app.kubernetes.io/component": component,
+        "app.kubernetes.io/managed-by": FIELD_MANAGER,
     }
+    about = {"labels": labels, "annotations": {DEFAULT_CONTAINER_ANNOTATION: component}}
+    return with_user_metadata(about, wanted.spec.common_metadata)
 
 
 def is_ours(found: Json, names: Names) -> bool:

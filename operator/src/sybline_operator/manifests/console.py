@@ -3,7 +3,7 @@
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted, metadata
+from sybline_operator.manifests.common import Wanted, metadata, pod_metadata
 from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD
 from sybline_operator.names import CLIENT_PORT
 
@@ -26,7 +26,7 @@ def deployment(wanted: Wanted) -> Json:
             "replicas": 1,
             "selector": {"matchLabels": names.console_selector},
             "template": {
-                "metadata": {"labels": names.console_selector},
+                "metadata": pod_metadata(wanted, "console"),
                 "spec": {
                     "automountServiceAccountToken": False,
                     "enableServiceLinks": False,

@@ -13,12 +13,10 @@ KIND: Final = "PodMonitor"
 def pod_monitor(wanted: Wanted) -> Json:
     """Return the PodMonitor. It finds every pod, also if it is not ready."""
     asked, names = wanted.spec.monitoring, wanted.names
-    fields = metadata(wanted, names.pod_monitor)
-    fields["labels"] = {**asked.labels, **fields["labels"]}
     return {
         "apiVersion": API_VERSION,
         "kind": KIND,
-        "metadata": fields,
+        "metadata": metadata(wanted, names.pod_monitor, labels=asked.labels),
         "spec": {
             "selector": {"matchLabels": names.selector},
             "podTargetLabels": [CLUSTER_LABEL],

@@ -10,7 +10,7 @@ from typing import Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
-from sybline_operator.manifests.common import Wanted, digest, metadata
+from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
     CONFIG_DIRECTORY,
@@ -24,6 +24,7 @@ from sybline_operator.manifests.configuration import (
 )
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of
 from sybline_operator.manifests.rest import rest_port
+from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import (
     DEFINITIONS_ANNOTATION,
     HTTP_PORT,
@@ -34,6 +35,7 @@ from sybline_operator.names import (
     TEMPLATE_ANNOTATION,
     Names,
 )
+from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.pod_rules import BROKER
 from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, redis_values
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME
@@ -70,17 +72,26 @@ ATTEMPT_S: Final = 300  # Timeout of one startup probe attempt.
 TMP: Final = "tmp"  # a volume whose files may be deleted with the pod
 # Lists such volumes. Otherwise the Cluster Autoscaler never removes a node with a member.
 MOVABLE_ANNOTATION: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
+_CLAIM_DIGEST_ANNOTATION: Final = "sybline.io/common-metadata"
 ZONE: Final = "topology.kubernetes.io/zone"
 NODE: Final = "kubernetes.io/hostname"
 
 
 def stateful_set(
-    wanted: Wanted, *, replicas: int, template: Json, storage_size: str, storage_class: str | None, generation: int
+    wanted: Wanted,
+    *,
+    replicas: int,
+    template: Json,
+    storage_size: str,
+    storage_class: str | None,
+    generation: int,
+    claim_metadata: Json | None = None,
 ) -> Json:
     """Return the StatefulSet. Pass a new `template` only when a rollout may begin.
 
-    The storage size and class must be the current ones, because claim templates are immutable. `generation` is the
-    generation after this write. It is stored in an annotation, so that third-party edits are detected and reverted.
+    The storage size, class and `claim_metadata` must be the current ones, because claim templates are immutable.
+    `generation` is the generation after this write. It is stored in an annotation, so that third-party edits are
+    detected and reverted.
     """
     claim: Json = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage_size}}}
     if storage_class is not None:
@@ -95,16 +106,37 @@ def stateful_set(
             "whenScaled": "Retain",  # the operator deletes a claim after the member is out
         },
         "selector": {"matchLabels": wanted.names.selector},
-        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+        "volumeClaimTemplates": [{"metadata": claim_metadata or new_claim_metadata(wanted), "spec": claim}],
     }
+    common = wanted.spec.common_metadata
     # The owner's uid is included, because the resource may have been deleted and recreated.
-    left = {LEFT_ANNOTATION: f"{generation}-{digest([always, wanted.owner.uid])}"}
+    inputs = [always, wanted.owner.uid, *filter(None, [_digest_of(common)])]
+    left = {LEFT_ANNOTATION: f"{generation}-{digest(inputs)}"}
+    # The common metadata is not part of the template's hash, because running pods get it without a restart.
+    about = with_user_metadata(template.get("metadata", {}), common, overridden_by=wanted.spec.pod_template)
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
         "metadata": metadata(wanted, wanted.names.stateful_set, annotations=left),
-        "spec": {**always, "replicas": replicas, "template": template},
+        "spec": {**always, "replicas": replicas, "template": {**template, "metadata": about}},
     }
+
+
+def new_claim_metadata(wanted: Wanted) -> Json:
+    """Return the metadata of the claim template of a new StatefulSet."""
+    given = wanted.spec.common_metadata
+    about = {"name": "data", "annotations": {_CLAIM_DIGEST_ANNOTATION: _digest_of(given)} if _digest_of(given) else {}}
+    return with_user_metadata(about, given)
+
+
+def is_claim_metadata_current(about: Json, given: Metadata) -> bool:
+    """Return whether a claim template was made from `given`. It compares a digest, because webhooks add labels."""
+    return bool(about.get("annotations", {}).get(_CLAIM_DIGEST_ANNOTATION, "") == _digest_of(given))
+
+
+def _digest_of(given: Metadata) -> str:
+    """Return "" for no metadata, so that the objects of clusters without any stay as earlier operators wrote them."""
+    return digest(given.model_dump()) if given.labels or given.annotations else ""
 
 
 def pod_template(wanted: Wanted) -> Json:
@@ -124,6 +156,7 @@ def pod_template(wanted: Wanted) -> Json:
     # The changes below are not part of the hash, so clusters of an earlier operator get them with their next restart.
     # While the StatefulSet is replaced, its pods have no owner, and Argo CD would prune them by this label.
     del body["metadata"]["labels"][INSTANCE_LABEL]
+    body["metadata"]["annotations"].setdefault(DEFAULT_CONTAINER_ANNOTATION, BROKER)
     broker = body["spec"]["containers"][0]
     broker.setdefault("resources", DEFAULT_RESOURCES)
     broker["ports"].append({"name": "rest", "containerPort": rest_port(wanted.spec), "protocol": "TCP"})

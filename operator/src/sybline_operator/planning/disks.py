@@ -30,6 +30,16 @@ def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None
     return ReplaceWorkload(workload.uid, size)
 
 
+def relabel_step(seen: Observed) -> ReplaceWorkload | None:
+    """Return the step that gives future claims the user's metadata, because a policy may reject them without it."""
+    workload = seen.workload
+    if workload is None or workload.deleting or workload.refused or not workload.has_old_claim_metadata:
+        return None
+    is_new = not (seen.bootstrapped_uid or seen.claims)
+    is_running = bool(seen.bootstrapped_uid) and seen.membership is not None
+    return ReplaceWorkload(workload.uid, "") if is_new or is_running else None
+
+
 def expansion_blocker(size: str, seen: Observed) -> str:
     """Return why the volumes cannot be expanded, or "" if nothing prevents it."""
     small = _smaller(size, seen)
@@ -38,6 +48,8 @@ def expansion_blocker(size: str, seen: Observed) -> str:
         return f"{refused[0].name} cannot grow to {size}: {refused[0].refused}"
     if small or seen.workload is None or not seen.workload.refused:
         return ""
+    if bytes_of(seen.workload.storage_size) >= bytes_of(size):
+        return ""  # Only the metadata of future claims is out of date, and they are patched after their creation.
     return (
         f"new disks stay smaller than {size}, because the StatefulSet could not be created again: "
         f"{seen.workload.refused}"

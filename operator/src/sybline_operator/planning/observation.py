@@ -52,7 +52,9 @@ class WorkloadSeen:
     made_of: str = ""  # The made-of annotation of the template.
     is_generation_observed: bool = True  # Its controller has observed this generation.
     storage_class: str | None = None  # The class in the claim template; None means the default class.
-    refused: str = ""  # Why it could not be recreated, if expansion needs that.
+    claim_metadata: Json = field(default_factory=dict)  # The metadata of the claim template.
+    has_old_claim_metadata: bool = False  # New claims would not get the current spec.commonMetadata.
+    refused: str = ""  # Why it could not be recreated, if a new claim template needs that.
 
 
 @dataclass(frozen=True, slots=True)

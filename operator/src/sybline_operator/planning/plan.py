@@ -53,6 +53,7 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
         return Plan(waiting=text, refusal=Refusal.FOREIGN_OBJECT)
     early = (
         recovery.next_step(goal.recovery, seen)
+        or _relabel_claims(seen)
         or next_bootstrap_step(goal, seen)
         or repair_pods(goal, seen)
         or _expand(goal, seen)
@@ -113,6 +114,11 @@ def _refuse_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
 
 
 # --- disks ---
+def _relabel_claims(seen: Observed) -> Plan | None:
+    step = disks.relabel_step(seen)
+    return None if step is None else Plan(step)
+
+
 def _expand(goal: Goal, seen: Observed) -> Plan | None:
     """Expand volumes first, because a full disk may be the cause of a lost quorum or of any other wait."""
     step = disks.next_step(goal.storage_size, seen)

@@ -129,10 +129,10 @@ class ExpandClaim:
 
 @dataclass(frozen=True, slots=True)
 class ReplaceWorkload:
-    """Delete the StatefulSet without its pods. The next reconcile recreates it with the new disk size."""
+    """Delete the StatefulSet without its pods. The next reconcile recreates it with a new claim template."""
 
     uid: str
-    size: str
+    size: str  # The new disk size; empty if only the claims' metadata changes.
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_more
 from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
+from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME, ClusterSpec, Service
 
@@ -123,7 +124,11 @@ def watched_part(raw: Mapping[str, Any]) -> ClusterSpec:
         SpecError: that part is rejected, too.
     """
     needed = ("replicas", "allowEvenReplicas", "storage", "tls", "paused")
-    return parse_spec({key: raw[key] for key in needed if key in raw})
+    part = {key: raw[key] for key in needed if key in raw}
+    try:  # Certificates are still renewed, and a policy may require the user's labels on their Secrets.
+        return parse_spec({**part, "commonMetadata": raw.get("commonMetadata", {})})
+    except SpecError:
+        return parse_spec(part)
 
 
 def _check_size(spec: ClusterSpec) -> Iterator[str]:
@@ -233,6 +238,7 @@ def _check_scraping(spec: ClusterSpec) -> Iterator[str]:
 def _check_additions(spec: ClusterSpec) -> Iterator[str]:
     """Yield problems with the user's additions to the operator's objects."""
     extra = spec.pod_template
+    yield from check_metadata("spec.commonMetadata", spec.common_metadata)
     yield from pod_rules.own_names("spec.service.annotations", spec.service.annotations)
     yield from pod_rules.own_names("spec.monitoring.labels", spec.monitoring.labels)
     yield from pod_rules.own_names("spec.podTemplate.labels", extra.labels)

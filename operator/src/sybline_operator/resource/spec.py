@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from pydantic import AfterValidator, BeforeValidator, Field
 
 from sybline_operator.json_object import Json
+from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.part import Part, SecretKeyRef
 from sybline_operator.resource.sessions import SecretValue, Sessions, redis_values
 
@@ -101,11 +102,9 @@ class Scheduling(Part):
     priority_class_name: str = ""
 
 
-class PodTemplate(Part):
+class PodTemplate(Metadata):
     """Additions to each pod, as far as `pod_rules` allows them."""
 
-    labels: dict[str, str] = {}
-    annotations: dict[str, str] = {}
     env: list[Json] = []
     containers: list[Json] = []
     volumes: list[Json] = []
@@ -205,6 +204,7 @@ class ClusterSpec(Part):
     image: str = ""  # Empty means the operator's default image.
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
     image_pull_secrets: list[Json] = []
+    common_metadata: Metadata = Metadata()
     resources: Json = {}
     storage: Storage = Storage()
     config: Annotated[Json, BeforeValidator(_in_sections)] = {}  # the broker's YAML
