@@ -149,8 +149,9 @@ power: sync  ## as chaos, and a killed member loses all writes that it had not s
 bench: sync  ## throughput, latency, failover and memory beside raw limits of the same run
 	$(BIN)/python -m tests.bench
 
-bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, at most 12 minutes; SECONDS=1 a figure, ONLY="names"
-	$(BIN)/python -m tests.bench.peers $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
+bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 30 minutes; PLAN=headline: 10; ONLY="names", RELEASE=commit, SECONDS=n
+	$(BIN)/python -m tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) \
+	  $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
 
 examples: sync  ## the programs of docs/examples: built and run against a member
 	$(BIN)/pytest --durations=3 tests/examples

@@ -4,7 +4,9 @@ Also checks before a section that there is enough free disk for it.
 """
 
 import os
+import re
 import shutil
+import statistics
 import time
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from tests.support.cluster import Cluster, Member
 
 LEFT_FREE_BYTES = 2 << 30  # for other programs, and above the low mark of the members
 CHUNK_BYTES = 4 * MIB
+SYNC_SAMPLES = 50
 
 
 class NoRoom(Exception):
@@ -91,5 +94,24 @@ def last_start(member: Member) -> str:
 
 def cpu_s(pid: int) -> float:
     """Return the CPU seconds that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid returns on Linux
+
+
+def resident_mib(pid: int) -> float:
+    """Return the resident memory of a process."""
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / MIB
+
+
+def describe(directory: Path) -> str:
+    """Return the processor, the memory, and how long the disk of a directory takes for an fdatasync."""
+    models = re.findall(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE) or ["a processor"]
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
+    times = []
+    with (directory / "sync-probe").open("wb", buffering=0) as file:
+        for _ in range(SYNC_SAMPLES):
+            file.write(bytes(4096))
+            start = time.perf_counter()
+            os.fdatasync(file.fileno())
+            times.append(time.perf_counter() - start)
+    sync_ms = statistics.median(times) * 1000
+    return f"{os.cpu_count()} cores of {models[0]}, {memory_gib:.0f} GiB, {sync_ms:.2f} ms per fdatasync of 4 KiB"

@@ -39,6 +39,11 @@ class Release:
         """Return the interpreter that has this release."""
         return self.program.with_name("python")
 
+    @property
+    def source(self) -> Path:
+        """Return the tree of an installed release."""
+        return self.program.parents[1] / "source"
+
 
 THIS = Release(SYBLINE)
 
@@ -65,9 +70,13 @@ def _install(commit: str, place: Path) -> None:
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=INSTALL_S)
     subprocess.run(["tar", "x"], cwd=source, input=archive.stdout, check=True, timeout=INSTALL_S)
     for name, arguments in (("python", ""), ("sybline", "-m sybline ")):
-        program = programs / name
-        program.write_text(RUN.format(source=source, python=sys.executable, arguments=arguments))
-        program.chmod(0o755)
+        write_program(programs / name, source, Path(sys.executable), arguments)
+
+
+def write_program(program: Path, source: Path, python: Path, arguments: str) -> None:
+    """Write a script that runs an interpreter with the Sybline of a tree."""
+    program.write_text(RUN.format(source=source, python=python, arguments=arguments))
+    program.chmod(0o755)
 
 
 @dataclass(frozen=True)

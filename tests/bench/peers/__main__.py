@@ -1,40 +1,40 @@
-"""`make bench-peers`: Sybline beside NATS JetStream and RabbitMQ, in one run, as markdown.
+"""`make bench-peers`: Sybline beside NATS JetStream and RabbitMQ, in one run, as Markdown.
 
-    python -m tests.bench.peers [--only NAME ...] [--seconds N] [--series N]
+    python -m tests.bench.peers [--plan NAME] [--only NAME ...] [--release COMMIT] [--seconds N] [--series N]
 
-Each broker gets three members on this machine, one broker after the other, and the same work from its own Python and
-Go clients. Peers are installed into build/peers. What cannot be installed is named and left out.
+Each broker gets three members on this machine, one broker after the other, and the same work from its own clients.
+Peers and the Python of Sybline's image are installed into build/peers. What cannot be installed is named and left out.
+The exit status is 1 if a measurement failed or the time ran out.
 """
 
 import argparse
 import asyncio
+import functools
 import os
-import platform
 import shlex
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
-import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 import uvloop
 
 from sybline.cli.arguments import seconds, whole_number
-from tests.bench.peers import installing, table
+from tests.bench import machine
+from tests.bench.peers import fleet, installing, plans, table
 from tests.bench.peers.brokers import Broker
-from tests.bench.peers.figures import FIGURES, Figure, Row
+from tests.bench.peers.scenarios import Scenario, Setup, tell
 from tests.bench.peers.sybline import Sybline
-from tests.bench.peers.table import Column
+from tests.bench.peers.table import Column, Row
 from tests.bench.report import Report
+from tests.support.cluster import ROOT
 
 SERIES_MAX = 100
-LIMIT_S = 690.0  # of everything, installation included
-FIGURE_S_MAX = 30.0  # besides the time that was asked for
-QUEUE = "bench"
-BROKERS = ("sybline", "jetstream-always", "rabbitmq", "jetstream")
+MINUTES_MAX = 1_440
 Make = Callable[[], Broker]
 
 
@@ -43,15 +43,12 @@ def say(text: str) -> None:
     print(text, flush=True)
 
 
-def tell(text: str) -> None:
-    """Print what happens meanwhile, apart from the result."""
-    print(text, file=sys.stderr, flush=True)
-
-
-def install(names: Sequence[str]) -> list[Make]:
+def install(names: Collection[str], python: Path, release: str | None) -> dict[str, Make]:
     """Return how to make the brokers named, as far as they can be installed."""
-    makes: dict[str, Make] = {"sybline": Sybline}
-    peers = set(names) - set(makes)
+    makes: dict[str, Make] = {"sybline": functools.partial(Sybline, python)}
+    if release:
+        makes["release"] = functools.partial(Sybline, python, release)
+    peers = set(names) - set(plans.OURS)
     if peers and _installed(installing.install_python_clients, "all peers") is None:
         peers.clear()
     if "rabbitmq" in peers and (directory := _installed(installing.install_rabbitmq, "RabbitMQ")):
@@ -63,7 +60,7 @@ def install(names: Sequence[str]) -> list[Make]:
 
         makes["jetstream-always"] = lambda: JetStream(server, syncs=True)
         makes["jetstream"] = lambda: JetStream(server, syncs=False)
-    return [makes[name] for name in names if name in makes]
+    return {name: makes[name] for name in plans.BROKERS if name in names and name in makes}
 
 
 def _installed(install: Callable[[installing.Say], Path], what: str) -> Path | None:
@@ -78,117 +75,132 @@ def _installed(install: Callable[[installing.Say], Path], what: str) -> Path | N
 class Run:
     """All series of one command."""
 
-    def __init__(self, figures: Sequence[Figure], seconds: float, go_program: Path | None) -> None:
-        self._figures = figures
-        self._seconds = seconds
-        self._go_program = go_program
-        self.python: defaultdict[tuple[Column, Row], list[float]] = defaultdict(list)
-        self.go: defaultdict[tuple[Column, Row], list[float]] = defaultdict(list)
+    def __init__(self, setup: Setup) -> None:
+        self._setup = setup
+        self.results: defaultdict[tuple[Column, Row], list[float]] = defaultdict(list)
+        self.failures: list[str] = []
 
-    async def series(self, make: Make, directory: Path) -> None:
-        """Start a broker, measure all figures once, and remove the broker with its data."""
-        broker = make()
-        column = Column(broker.title, broker.safety, broker.syncs, broker.name == "sybline")
+    async def follow(self, plan: plans.Plan, makes: Mapping[str, Make]) -> None:
+        """Measure the brokers in turn in each series, so that a slow minute of the machine does not hit only one."""
+        for series in range(1, max(part.series for part in plan) + 1):
+            for name, make in makes.items():
+                scenarios = plans.scenarios_of(plan, name, series)
+                while scenarios:
+                    tell(f"series {series}: {make().title}")
+                    scenarios = await self._on_new_cluster(make(), scenarios)
+
+    async def _on_new_cluster(self, broker: Broker, scenarios: list[Scenario]) -> list[Scenario]:
+        """Start a cluster, measure until a scenario spoils it, remove it, and return the remaining scenarios."""
+        directory = self._setup.directory / "data"
         directory.mkdir()
         try:
             await broker.start(directory)
-            for figure in self._figures:
-                await self._measure(broker, column, figure)
+            for number, scenario in enumerate(scenarios, 1):
+                if not await self._measure(broker, scenario) or scenario.spoils_cluster:
+                    return scenarios[number:]
         except Exception as error:  # of any client; the other brokers go on
-            tell(f"{broker.title} ends this series early: {_reason(error)}")
+            self._fail(f"{broker.title} did not start", error)
         finally:
             broker.stop()
             shutil.rmtree(directory, ignore_errors=True)
+        return []
 
-    async def _measure(self, broker: Broker, column: Column, figure: Figure) -> None:
-        ways = [(self.python, self._with_python)]
-        if figure.in_go and self._go_program:
-            ways.append((self.go, self._with_go))
-        for results, measure in ways:
-            await broker.create_queue(QUEUE)
-            try:
-                async with asyncio.timeout(FIGURE_S_MAX + 10 * self._seconds):
-                    values = await measure(broker, figure)
-                for row, value in zip(figure.rows, values, strict=True):
-                    results[column, row].append(value)
-            except Exception as error:  # of any client; the other figures go on
-                tell(f"{broker.title}, {figure.name}: {_reason(error)}")
-            await broker.delete_queue(QUEUE)
-
-    async def _with_python(self, broker: Broker, figure: Figure) -> tuple[float, ...]:
-        return await figure.measure(broker, QUEUE, self._seconds)
-
-    async def _with_go(self, broker: Broker, figure: Figure) -> tuple[float, ...]:
-        assert self._go_program is not None
-        client, address = broker.name.partition("-")[0], await broker.address(QUEUE)
-        arguments = (client, address, QUEUE, figure.name, str(self._seconds))
-        process = await asyncio.create_subprocess_exec(
-            self._go_program, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
-        )
+    async def _measure(self, broker: Broker, scenario: Scenario) -> bool:
         try:
-            output, errors = await process.communicate()
-        finally:
-            if process.returncode is None:
-                process.kill()
-        if process.returncode:
-            raise RuntimeError(errors.decode().strip())
-        return tuple(map(float, output.split()))
+            values = await scenario.measure(broker, self._setup)
+        except Exception as error:  # of any client; the other scenarios go on
+            self._fail(f"{broker.title}, {scenario.name}", error)
+            return False
+        for row, value in values.items():
+            self.results[Column(broker.title, broker.kind), row].append(value)
+        return True
+
+    def _fail(self, what: str, error: BaseException) -> None:
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        self.failures.append(f"{what}: {error!r}")
+        tell(self.failures[-1])
 
 
-def _reason(error: BaseException) -> str:
-    """Return the first error of a group of tasks, or the error itself."""
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return repr(error)
-
-
-async def measure(arguments: argparse.Namespace, directory: Path) -> None:
-    """Measure what was asked for, and write the tables."""
-    start_s = time.monotonic()
-    named = arguments.only or []
-    makes = install([name for name in BROKERS if name in named] or BROKERS)
-    go_program = _installed(installing.build_go_program, "Go clients")
-    figures = [figure for figure in FIGURES if figure.name in named] or FIGURES
-    command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
-    load = ", ".join(f"{value:.1f}" for value in os.getloadavg())
-    say(f"`{command}`, {os.cpu_count()} cores, load before {load}, Python {platform.python_version()}\n")
-    run = Run(figures, arguments.seconds, go_program)
+async def hold(broker: Broker, setup: Setup) -> None:
+    """Run a cluster until Ctrl-C, and print what a profiler and the load program need."""
     try:
-        async with asyncio.timeout(LIMIT_S - (time.monotonic() - start_s)):
-            for number in range(1, arguments.series + 1):
-                for make in makes:
-                    tell(f"series {number}: {make().title}")
-                    await run.series(make, directory / "data")
+        await broker.start(setup.directory)
+        say(f"pids, the leader first: {' '.join(str(member.pid) for member in await broker.members())}")
+        say(shlex.join(await fleet.command(broker, setup.go_program("fleet"))))
+        await asyncio.Event().wait()
+    finally:
+        broker.stop()
+
+
+async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Path) -> Sequence[str]:
+    """Measure what was asked for, write the tables, and return what failed."""
+    python = arguments.python or _installed(installing.install_member_python, "the image's Python")
+    python = (python or Path(sys.executable)).absolute()
+    makes = install({name for part in plan if part.scenarios for name in part.brokers}, python, arguments.release)
+    setup = Setup(directory, _installed(installing.build_go_programs, "Go clients"), arguments.seconds)
+    if arguments.hold:
+        await hold(next(iter(makes.values()))(), setup)
+    command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
+    version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
+    heading = f"`{command}` on {machine.describe(directory)}; load {os.getloadavg()[0]:.1f}; members on {version}.\n"
+    run = Run(setup)
+    try:
+        async with asyncio.timeout(60 * arguments.minutes):
+            await run.follow(plan, makes)
     except TimeoutError:
-        say(f"Ended after {LIMIT_S / 60:g} minutes, in series {number} of {arguments.series}.\n")
-    rows = [row for figure in figures for row in figure.rows]
-    for language, values in (("Python", run.python), ("Go", run.go)):
-        if values:
-            say(f"**{language} clients**\n")
-            table.write(Report(say), list(dict.fromkeys(column for column, _ in values)), rows, values)
-            say("")
+        run.failures.append(f"the run ended early, after {arguments.minutes} minutes")
+    finally:  # also after Ctrl-C
+        say(heading)
+        table.write_all(Report(say), [row for scenario in plans.SCENARIOS for row in scenario.rows], run.results)
+        for failure in run.failures:
+            say(f"Failed: {failure}")
+    return run.failures
 
 
-def main() -> None:
-    """Parse, run, and remove the data."""
+def _commit(text: str) -> str:
+    if subprocess.run(["git", "cat-file", "-e", f"{text}^{{commit}}"], cwd=ROOT, capture_output=True).returncode:
+        raise argparse.ArgumentTypeError(f"this repository has no commit {text!r}")
+    return text
+
+
+def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser = argparse.ArgumentParser(
         prog="python -m tests.bench.peers", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    names = [*BROKERS, *(figure.name for figure in FIGURES)]
-    parser.add_argument("--only", nargs="+", choices=names, metavar="NAME", help=f"of {', '.join(names)}")
-    parser.add_argument("--seconds", type=seconds, default=1.0, help="of each figure")
-    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=3)
+    names = [*plans.BROKERS, *(scenario.name for scenario in plans.SCENARIOS)]
+    parser.add_argument("--plan", choices=plans.PLANS, default="all", help="see plans.py (default: %(default)s)")
+    parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
+    parser.add_argument("--release", type=_commit, metavar="COMMIT", help="also measure the members of this commit")
+    parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
+    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), help="runs of each measurement")
+    parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=45, help="time limit (default: 45)")
+    parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
+    parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # a time limit ends it like Ctrl-C
+    if "release" in arguments.only and not arguments.release:
+        parser.error("--only release needs --release COMMIT")
+    plan = plans.narrowed(plans.PLANS[arguments.plan], arguments.only, arguments.series)
+    if not any(part.brokers and part.scenarios for part in plan):
+        parser.error(f"the plan {arguments.plan} has nothing of --only {' '.join(arguments.only)}")
+    return arguments, plan
+
+
+def main() -> int:
+    """Parse, run, remove the data, and return the exit status."""
+    arguments, plan = _parse()
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell ignores it for commands in the background
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # a time limit ends it like Ctrl-C
     directory = Path(tempfile.mkdtemp(prefix="sybline-bench-"))
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(measure(arguments, directory))
+            return 1 if runner.run(measure(arguments, plan, directory)) else 0
     except KeyboardInterrupt:
         tell("stopped")
+        return 1
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -6,8 +6,11 @@ import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
+
+from tests.bench.peers.table import Kind
 
 MEMBERS = 3
 PREFETCH = 10_000  # messages that a consumer may hold; the same for all brokers
@@ -31,13 +34,22 @@ class Program(Publisher, Protocol):
         """Acknowledge each message after `handle`. Return when `handle` returns False and the broker has all acks."""
 
 
+@dataclass(frozen=True)
+class Node:
+    """A running member of any broker."""
+
+    address: str  # host:port
+    pid: int
+
+
 class Broker(Protocol):
     """A cluster of one broker with the settings that were chosen for it."""
 
-    name: str  # on the command line
     title: str  # in the table
-    safety: str  # the settings that decide what survives a crash
-    syncs: bool  # whether a majority has fsynced a message before its OK
+    kind: Kind
+    protocol: str  # as the Go programs name it
+    user: str
+    password: str
 
     async def start(self, directory: Path) -> None:
         """Start all members with their data in `directory`; return once they serve."""
@@ -47,6 +59,15 @@ class Broker(Protocol):
 
     def pids(self) -> list[int]:
         """Return the processes of the members."""
+
+    async def members(self) -> list[Node]:
+        """Return the members. If the cluster has one leader for all queues, it comes first."""
+
+    async def log_index(self) -> float | None:
+        """Return how many log entries the cluster has applied, or None if it has no single log."""
+
+    async def celery_url(self) -> str | None:
+        """Return the broker URL, or None if Celery has no transport for this broker."""
 
     async def create_queue(self, queue: str) -> None:
         """Create an empty queue on all members."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from tests.bench.calls import closed_loop, percentile
 from tests.bench.machine import cpu_s
 from tests.bench.peers.brokers import Broker
+from tests.bench.peers.table import Row
 
 PACE = 500  # messages a second, for latency
 IDLE_CONSUMERS = 50
@@ -18,19 +19,6 @@ SETTLE_S = 0.5
 POOL = 256
 WARM_UP_SHARE = 0.2
 Measurement = Callable[[Broker, str, float], Awaitable[tuple[float, ...]]]  # a broker, its queue, seconds
-
-
-@dataclass(frozen=True)
-class Row:
-    """One line of the table."""
-
-    title: str
-    unit: str  # "/s", where more is better; else less is
-
-    @property
-    def more_is_better(self) -> bool:
-        """Return whether the larger of two values is the better one."""
-        return self.unit == "/s"
 
 
 @dataclass(frozen=True)
@@ -142,7 +130,7 @@ async def _idle(broker: Broker, queue: str, seconds: float) -> tuple[float, ...]
         waiting = [tasks.create_task(program.consume(lambda _: True)) for program in programs]
         await asyncio.sleep(SETTLE_S)
         used, start = sum(map(cpu_s, broker.pids())), time.perf_counter()
-        await asyncio.sleep(3 * seconds)  # the kernel counts in steps of 10 ms
+        await asyncio.sleep(3 * seconds)
         cores = (sum(map(cpu_s, broker.pids())) - used) / (time.perf_counter() - start)
         for task in waiting:
             task.cancel()
@@ -150,16 +138,16 @@ async def _idle(broker: Broker, queue: str, seconds: float) -> tuple[float, ...]
 
 
 FIGURES = (
-    Figure("one", (Row("one publish after the other, p50", "ms"),), _awaiting(1)),
-    Figure("tasks-8", (Row("8 publishers that await each OK", "/s"),), _awaiting(8)),
-    Figure("tasks-64", (Row("64 of them", "/s"),), _awaiting(64)),
-    Figure("tasks-1024", (Row("1,024 of them", "/s"),), _awaiting(1024)),
-    Figure("calls-8", (Row("8 programs that make one call for each message", "/s"),), _calling(8)),
-    Figure("send-1k", (Row("one program that sends without waiting, 1 KiB", "/s"),), _sending(1024, 1024)),
+    Figure("one", (Row("sequential publish, p50", "ms"),), _awaiting(1)),
+    Figure("tasks-8", (Row("8 publishers awaiting confirms", "/s"),), _awaiting(8)),
+    Figure("tasks-64", (Row("64 publishers", "/s"),), _awaiting(64)),
+    Figure("tasks-1024", (Row("1,024 publishers", "/s"),), _awaiting(1024)),
+    Figure("calls-8", (Row("8 unary callers", "/s"),), _calling(8)),
+    Figure("send-1k", (Row("pipelined, 1 KiB", "/s"),), _sending(1024, 1024)),
     Figure("send-100", (Row("… 100 B", "/s"),), _sending(100, 100)),
     Figure("send-random-1k", (Row("… 0.5 to 1.5 KiB at random", "/s"),), _sending(512, 1536)),
     Figure("send-random-100", (Row("… 50 to 150 B at random", "/s"),), _sending(50, 150)),
     Figure("latency", (Row(f"publish to receive at {PACE}/s, p50", "ms"), Row("… p99", "ms")), _latency),
-    Figure("backlog", (Row("a backlog consumed and acknowledged", "/s"),), _backlog),
-    Figure("idle", (Row(f"{IDLE_CONSUMERS} consumers that wait: all members", "cores"),), _idle, in_go=False),
+    Figure("backlog", (Row("consume and ack a backlog", "/s"),), _backlog),
+    Figure("idle", (Row(f"{IDLE_CONSUMERS} idle consumers: CPU of all members", "cores"),), _idle, in_go=False),
 )

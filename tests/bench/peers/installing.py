@@ -1,5 +1,6 @@
-"""Installs the peers into build/peers, with pinned versions, by the package tools that the machine has."""
+"""Installs the peers and the image's Python, with pinned versions, by the package tools that the machine has."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -7,7 +8,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
-INSTALLED = ROOT / "build" / "peers"
+INSTALLED = (ROOT / "build" / "peers").resolve()  # several trees can share it through a link
+BUILT = ROOT / "build" / "bench"  # what depends on this tree
 NATS_SERVER = "2.15.3"
 RABBITMQ, ERLANG = "4.2.5", "27"
 GO_PROGRAM = Path(__file__).parent / "go"
@@ -63,20 +65,53 @@ def install_rabbitmq(say: Say) -> Path:
         Missing: there is no tool for packages of conda-forge, or the installation failed.
     """
     directory = INSTALLED / "rabbitmq"
-    packages = [f"rabbitmq-server={RABBITMQ}", f"erlang={ERLANG}"]
-    create: list[str | Path] = [_find("micromamba", "mamba", "conda"), "create", "-y", "-q", "-p", directory]
-    create += ["--override-channels", "-c", "conda-forge", *packages]
-    _install(f"RabbitMQ {RABBITMQ}", directory, " ".join(packages), [create], say)
+    _install_from_conda(f"RabbitMQ {RABBITMQ}", directory, [f"rabbitmq-server={RABBITMQ}", f"erlang={ERLANG}"], say)
     return directory
 
 
-def build_go_program(say: Say) -> Path:
-    """Return the program that measures with the Go clients.
+def image_python() -> str:
+    """Return the version of Python in the broker's image."""
+    return str(re.findall(r"^ARG BASE=python:([\d.]+)", (ROOT / "broker" / "Dockerfile").read_text(), re.MULTILINE)[0])
+
+
+def install_member_python(say: Say) -> Path:
+    """Return an interpreter with the Python version and the packages of the broker's image.
 
     Raises:
-        Missing: Go is missing, or the program does not build.
+        Missing: there is no tool for packages of conda-forge, or the installation failed.
     """
-    directory = INSTALLED / "go-program"
+    version, base, directory = image_python(), INSTALLED / "cpython", BUILT / "venv"
+    _install_from_conda(f"Python {version}", base, [f"python={version}"], say)
+    python = directory / "bin" / "python"
+    locks = [ROOT / "requirements" / name for name in ("build.txt", "broker.txt")]
+    pip: list[str | Path] = [python, "-m", "pip", "install", "-q", "--no-build-isolation"]
+    _install(
+        "the broker's packages",
+        directory,
+        version + "".join(lock.read_text() for lock in locks),
+        [
+            [base / "bin" / "python", "-m", "venv", directory],
+            *([*pip, "--require-hashes", "-r", lock] for lock in locks),
+            [*pip, "--no-deps", "-e", ROOT],
+        ],
+        say,
+    )
+    return python
+
+
+def _install_from_conda(what: str, directory: Path, packages: Sequence[str], say: Say) -> None:
+    create: list[str | Path] = [_find("micromamba", "mamba", "conda"), "create", "-y", "-q", "-p", directory]
+    create += ["--override-channels", "-c", "conda-forge", *packages]
+    _install(what, directory, " ".join(packages), [create], say)
+
+
+def build_go_programs(say: Say) -> Path:
+    """Return the directory of `measure` and `fleet`, the programs that use the Go clients.
+
+    Raises:
+        Missing: Go is missing, or the programs do not build.
+    """
+    directory = BUILT / "go"
     go = _find("go")
     protocol = [PROTOCOL / "mq.proto", PROTOCOL / "streams.proto"]
     protoc: list[str | Path] = [sys.executable, "-m", "grpc_tools.protoc", "-I", PROTOCOL, *protocol]
@@ -86,16 +121,17 @@ def build_go_program(say: Say) -> Path:
     _install(
         "the Go clients",
         directory,
-        "".join(path.read_text() for path in sorted([*GO_PROGRAM.iterdir(), *protocol])),
+        "".join(path.read_text() for path in sorted([*GO_PROGRAM.glob("go.*"), *GO_PROGRAM.rglob("*.go"), *protocol])),
         [
             ["cp", "-r", GO_PROGRAM, directory],
             ["env", f"GOBIN={directory}", go, "-C", directory, "install", "tool"],
             protoc,
-            [go, "-C", directory, "build", "-o", "measure", "."],
+            [go, "-C", directory, "build", "-o", "bin/measure", "."],
+            [go, "-C", directory, "build", "-o", "bin/fleet", "./fleet"],
         ],
         say,
     )
-    return directory / "measure"
+    return directory / "bin"
 
 
 def _find(*tools: str) -> str:
@@ -119,7 +155,7 @@ def _install(what: str, directory: Path, version: str, commands: Sequence[Sequen
     complete = directory / ".version"
     if complete.exists() and complete.read_text() == version:
         return
-    say(f"installing {what} into {directory.relative_to(ROOT)}")
+    say(f"installing {what} into {directory}")
     shutil.rmtree(directory, ignore_errors=True)
     directory.parent.mkdir(parents=True, exist_ok=True)
     for command in commands:

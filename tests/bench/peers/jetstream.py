@@ -10,8 +10,9 @@ from nats.errors import Error as NatsError
 from nats.js import JetStreamContext
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StorageType
 
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Processes, Program, listens
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Processes, Program, listens
 from tests.bench.peers.installing import NATS_SERVER
+from tests.bench.peers.table import Kind
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
@@ -31,11 +32,12 @@ cluster {{ name: "bench", listen: "127.0.0.1:{peer_port}", routes: [{routes}] }}
 class JetStream:
     """Three servers; `syncs`: whether they fsync before each OK."""
 
+    protocol = "jetstream"
+    user = password = ""
+
     def __init__(self, server: Path, *, syncs: bool) -> None:
-        self.name = "jetstream-always" if syncs else "jetstream"
         self.title = f"JetStream {NATS_SERVER}, {'always' if syncs else 'default'}"
-        self.safety = f"R3, `sync_interval: {'always' if syncs else '2m'}`"
-        self.syncs = syncs
+        self.kind: Kind = "peer" if syncs else "unsafe"
         self._server = server
         self._processes = Processes()
         self._subscribing = asyncio.Lock()  # the first subscription makes the consumer that all others share
@@ -50,7 +52,7 @@ class JetStream:
                 name=name,
                 port=port,
                 store=directory / name,
-                sync=", sync_interval: always" if self.syncs else "",
+                sync=", sync_interval: always" if self.kind == "peer" else "",
                 peer_port=peer_port,
                 routes=", ".join(f'"nats://127.0.0.1:{each}"' for each in peer_ports),
             )
@@ -75,6 +77,15 @@ class JetStream:
 
     def pids(self) -> list[int]:
         return self._processes.pids()
+
+    async def members(self) -> list[Node]:
+        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(self._ports.values(), self.pids(), strict=True)]
+
+    async def log_index(self) -> float | None:
+        return None
+
+    async def celery_url(self) -> str | None:
+        return None
 
     async def address(self, queue: str) -> str:
         async with self._context() as context:

@@ -10,8 +10,9 @@ from aio_pika.abc import AbstractChannel, AbstractQueue
 from aio_pika.exceptions import AMQPError
 from pamqp.common import FieldTable
 
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Processes, Program, listens
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Processes, Program, listens
 from tests.bench.peers.installing import RABBITMQ
+from tests.bench.peers.table import Kind
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
@@ -34,10 +35,10 @@ cluster_formation.target_cluster_size_hint = 3
 class RabbitMQ:
     """Three nodes. They fsync before each OK by default."""
 
-    name = "rabbitmq"
     title = f"RabbitMQ {RABBITMQ}"
-    safety = "quorum queue of 3, confirms; fsyncs by default"
-    syncs = True
+    kind: Kind = "peer"
+    protocol = "rabbitmq"
+    user = password = "guest"
 
     def __init__(self, installed: Path) -> None:
         self._bin = installed / "bin"
@@ -96,6 +97,16 @@ class RabbitMQ:
 
     def pids(self) -> list[int]:
         return self._processes.pids()
+
+    async def members(self) -> list[Node]:
+        nodes = self.pids()[1:]  # epmd was started first
+        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(self._ports, nodes, strict=True)]
+
+    async def log_index(self) -> float | None:
+        return None
+
+    async def celery_url(self) -> str | None:
+        return _url(self._ports[0])
 
     async def address(self, queue: str) -> str:
         return _url(self._ports[0])  # a queue's leader is on the node where it was declared

@@ -7,27 +7,35 @@ from urllib.parse import quote
 
 import sybline
 from sybline.v1 import mq_pb2
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Program, Publisher
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Program, Publisher
+from tests.bench.peers.table import Kind
+from tests.support import releases
 from tests.support.client import Client, logged_in
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 
 QUEUE_SIZE = 2_000_000_000
 
 
 class Sybline:
-    """Three members with their default settings."""
+    """Three members with their default settings, of this tree or of a commit. The clients are always this tree's."""
 
-    name = "sybline"
-    title = "Sybline"
-    safety = "3 members; always fsyncs"
-    syncs = True
+    protocol = "sybline"
+    user, password = ADMIN, ADMIN_PASSWORD
 
-    def __init__(self) -> None:
+    def __init__(self, python: Path, commit: str | None = None) -> None:
+        self.title = f"Sybline {commit}" if commit else "Sybline"
+        self.kind: Kind = "release" if commit else "ours"
+        self._python = python
+        self._commit = commit
         self._cluster: Cluster | None = None
         self._leader = ""
 
     async def start(self, directory: Path) -> None:
         self._cluster = Cluster(directory, members=MEMBERS)
+        source = releases.installed(self._commit).source if self._commit else ROOT
+        releases.write_program(directory / "sybline", source, self._python, "-m sybline ")
+        for member in self._cluster.members.values():
+            member.program = directory / "sybline"
         self._leader = self._cluster[await self._cluster.start_and_wait()].address
 
     def stop(self) -> None:
@@ -37,6 +45,19 @@ class Sybline:
     def pids(self) -> list[int]:
         assert self._cluster is not None
         return [member.process.pid for member in self._cluster.members.values() if member.process]
+
+    async def members(self) -> list[Node]:
+        assert self._cluster is not None
+        leader = await self._cluster.wait_leader()
+        ordered = sorted(self._cluster.members.values(), key=lambda member: member.id != leader)
+        return [Node(member.address, member.process.pid) for member in ordered if member.process]
+
+    async def log_index(self) -> float | None:
+        assert self._cluster is not None
+        return (await self._cluster.metrics(MEMBERS))["sybline_raft_applied_index"]
+
+    async def celery_url(self) -> str | None:
+        return await self.address("")
 
     async def address(self, queue: str) -> str:
         return f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{self._leader}"

@@ -1,53 +1,80 @@
-"""The tables: medians with their ranges, and how far Sybline is ahead of the best peer that fsyncs. Pure."""
+"""The tables: medians with their ranges, and ratios to the best peer that fsyncs and to a release. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
+from typing import Literal
 
-from tests.bench.peers.figures import Row
 from tests.bench.report import Report
+
+Kind = Literal["ours", "release", "peer", "unsafe"]  # a peer fsyncs before each confirm; an unsafe one does not
+COUNTS = ("/s", "consumers")  # units in which more is better
+
+
+@dataclass(frozen=True)
+class Row:
+    """One line of a table."""
+
+    title: str
+    unit: str
+    table: str = ""
+
+    @property
+    def more_is_better(self) -> bool:
+        """Return whether the larger of two values is the better one."""
+        return self.unit in COUNTS
 
 
 @dataclass(frozen=True)
 class Column:
-    """A broker with one of its clients."""
+    """A broker."""
 
     title: str
-    safety: str  # the settings that decide what survives a crash
-    syncs: bool  # before each OK
-    is_ours: bool = False
+    kind: Kind
 
 
-Values = Mapping[tuple[Column, Row], Sequence[float]]  # one of each series
+Results = Mapping[tuple[Column, Row], Sequence[float]]  # one value of each series
 
 
-def write(report: Report, columns: Sequence[Column], rows: Sequence[Row], values: Values) -> None:
+def write_all(report: Report, rows: Sequence[Row], results: Results) -> None:
+    """Write each table that has a value, under its heading."""
+    for table in dict.fromkeys(row.table for row in rows):
+        measured = {column for column, row in results if row.table == table}
+        if columns := [column for column in dict.fromkeys(column for column, _ in results) if column in measured]:
+            report.say(f"### {table}\n")
+            write(report, columns, [row for row in rows if row.table == table], results)
+            report.say("")
+
+
+def write(report: Report, columns: Sequence[Column], rows: Sequence[Row], results: Results) -> None:
     """Write a table of what was measured."""
-    report.table("", *(column.title for column in columns), "Sybline, times the best peer that fsyncs")
-    report.row("settings", *(column.safety for column in columns), "")
+    kinds = [kind for kind in ("peer", "release") if any(column.kind == kind for column in columns)]
+    ratios = ("Ratio" if kind == "peer" else "Ratio to the release" for kind in kinds)
+    report.table("", *(column.title for column in columns), *ratios)
     for row in rows:
-        cells = [_cell(row, values.get((column, row), ())) for column in columns]
+        cells = [_cell(row, results.get((column, row), ())) for column in columns]
         if any(cell != "-" for cell in cells):
-            report.row(f"{row.title}, {row.unit}", *cells, _factor(row, columns, values))
+            title = f"{row.title}, {row.unit}" if row.unit else row.title
+            report.row(title, *cells, *(_ratio(row, columns, results, kind) for kind in kinds))
 
 
 def _cell(row: Row, values: Sequence[float]) -> str:
     if not values:
         return "-"
     middle, low, high = (_number(row, value) for value in (median(values), min(values), max(values)))
-    return middle if low == high else f"{middle} ({low} to {high})"
+    return middle if low == high else f"{middle} ({low}\N{EN DASH}{high})"
 
 
 def _number(row: Row, value: float) -> str:
-    return f"{value:,.0f}" if row.unit == "/s" else f"{value:.2f}" if value < 10 else f"{value:.0f}"
+    return f"{value:,.0f}" if row.unit in COUNTS or value >= 10 else f"{value:.2f}"
 
 
-def _factor(row: Row, columns: Sequence[Column], values: Values) -> str:
-    """Return how many times better Sybline is: a higher rate, or a shorter time."""
-    medians = {column: median(values[column, row]) for column in columns if values.get((column, row))}
-    ours = [value for column, value in medians.items() if column.is_ours]
-    peers = [value for column, value in medians.items() if column.syncs and not column.is_ours]
-    if not ours or not peers:
+def _ratio(row: Row, columns: Sequence[Column], results: Results, kind: str) -> str:
+    """Return how many times better Sybline is than the best column of a kind: a higher rate, or a lower cost."""
+    medians = {column: median(results[column, row]) for column in columns if results.get((column, row))}
+    ours = [value for column, value in medians.items() if column.kind == "ours"]
+    others = [value for column, value in medians.items() if column.kind == kind]
+    if not ours or not others:
         return "-"
-    better, worse = (ours[0], max(peers)) if row.more_is_better else (min(peers), ours[0])
-    return f"{better / worse:.2g}" if worse else "-"
+    better, worse = (ours[0], max(others)) if row.more_is_better else (min(others), ours[0])
+    return f"{better / worse:.2f}" if worse else "-"

@@ -9,22 +9,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.peers import __main__, installing
-from tests.bench.peers.brokers import Program
-from tests.bench.peers.figures import FIGURES, Row
-from tests.bench.peers.table import Column, write
+from tests.bench.peers import __main__, installing, plans
+from tests.bench.peers.brokers import Node, Program
+from tests.bench.peers.figures import FIGURES
+from tests.bench.peers.fleet import Mark, flow_figures
+from tests.bench.peers.table import Column, Kind, Row, write
 from tests.bench.report import Report
 
 RATE, TIME = Row("publish", "/s"), Row("publish to receive", "ms")
-OURS = Column("Sybline", "fsyncs", syncs=True, is_ours=True)
-SAFE, SLOWER, UNSAFE = Column("A", "fsyncs", True), Column("B", "fsyncs", True), Column("C", "does not", False)
+OURS = Column("Sybline", "ours")
+SAFE, SLOWER, UNSAFE = Column("A", "peer"), Column("B", "peer"), Column("C", "unsafe")
 
 
 class MemoryBroker:
     """One queue in this process, which is also the program that uses it."""
 
-    name = title = safety = "memory"
-    syncs = False
+    title = protocol = user = password = "memory"
+    kind: Kind = "unsafe"
 
     def __init__(self) -> None:
         self.waiting: asyncio.Queue[bytes] = asyncio.Queue()
@@ -35,6 +36,13 @@ class MemoryBroker:
 
     def pids(self) -> list[int]:
         return [os.getpid()]
+
+    async def members(self) -> list[Node]:
+        return []
+
+    async def log_index(self) -> float | None: ...
+
+    async def celery_url(self) -> str | None: ...
 
     async def create_queue(self, queue: str) -> None: ...
 
@@ -79,7 +87,7 @@ async def test_a_figure_has_a_value_for_each_row_and_consumes_exactly_what_there
 def written(values: dict[tuple[Column, Row], list[float]], *columns: Column) -> list[list[str]]:
     lines: list[str] = []
     write(Report(lines.append), columns, [RATE, TIME], values)
-    return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[3:]]
+    return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[2:]]
 
 
 def test_sybline_is_compared_with_the_best_peer_that_fsyncs() -> None:
@@ -94,8 +102,8 @@ def test_sybline_is_compared_with_the_best_peer_that_fsyncs() -> None:
         (UNSAFE, TIME): [0.1],
     }
     assert written(values, OURS, SAFE, SLOWER, UNSAFE) == [
-        ["publish, /s", "2,000 (1,000 to 3,000)", "1,000", "10", "50,000", "2"],
-        ["publish to receive, ms", "4.00", "2.00", "40", "0.10", "0.5"],
+        ["publish, /s", "2,000 (1,000\N{EN DASH}3,000)", "1,000", "10", "50,000", "2.00"],
+        ["publish to receive, ms", "4.00", "2.00", "40", "0.10", "0.50"],
     ]
 
 
@@ -103,6 +111,41 @@ def test_a_figure_that_no_broker_has_gets_no_line_and_one_without_a_peer_no_rati
     assert written({(OURS, RATE): [5.0], (UNSAFE, RATE): [5.0]}, OURS, SAFE, UNSAFE) == [
         ["publish, /s", "5", "-", "5", "-"]
     ]
+
+
+def test_a_release_gets_a_ratio_of_its_own_and_is_no_peer() -> None:
+    release = Column("Sybline 0.2.0", "release")
+    values = {(OURS, RATE): [90.0], (release, RATE): [100.0], (SAFE, RATE): [30.0]}
+    assert written(values, OURS, release, SAFE) == [["publish, /s", "90", "100", "30", "3.00", "0.90"]]
+
+
+def test_the_costs_of_a_flow_are_per_message_that_went_in_and_out() -> None:
+    counted = {"seconds": 2.0, "confirmed": 1_100.0, "received": 900.0, "received_p50_ms": 7.0}
+    first, last = Mark(0.0, [1.0, 1.0, 1.0], 5.0, 80.0, 100.0), Mark(2.0, [1.4, 1.1, 1.3], 5.1, 90.0, 350.0)
+    assert flow_figures(counted, first, last) == pytest.approx(
+        {"per_s": 500, "received_p50_ms": 7, "entries": 0.25, "mib": 90}
+        | {"members_us": 800, "leader_us": 400, "follower_us": 200, "client_us": 100}
+    )
+    with pytest.raises(RuntimeError, match="no message passed"):
+        flow_figures(counted | {"received": 0.0}, first, last)
+
+
+def test_every_plan_names_only_what_exists() -> None:
+    for part in (part for plan in plans.PLANS.values() for part in plan):
+        assert set(part.brokers) <= set(plans.BROKERS)
+        assert set(part.scenarios) <= {scenario.name for scenario in plans.SCENARIOS}
+
+
+def test_names_narrow_a_plan_and_a_named_scenario_runs_on_every_named_broker() -> None:
+    def names(plan: plans.Plan, broker: str, series: int = 1) -> list[str]:
+        return [scenario.name for scenario in plans.scenarios_of(plan, broker, series)]
+
+    by_scenario = plans.narrowed(plans.PLANS["all"], ["consumers", "fleet-1"], None)
+    assert names(by_scenario, "sybline") == ["fleet-1", "consumers"]
+    assert names(by_scenario, "sybline", 2) == names(by_scenario, "rabbitmq") == ["fleet-1"]
+    by_both = plans.narrowed(plans.PLANS["all"], ["consumers", "rabbitmq"], 1)
+    assert names(by_both, "rabbitmq") == ["consumers"]
+    assert names(by_both, "sybline") == names(by_both, "rabbitmq", 2) == []
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+const (
+	durable    = "workers"
+	pendingMax = 20_000
+)
+
+// jetStreamClient uses a stream that drops what is acked, and one pull consumer that all workers share.
+type jetStreamClient struct{}
+
+func openJetStream(address string) (*nats.Conn, jetstream.JetStream, error) {
+	connection, err := nats.Connect("nats://"+address, nats.NoReconnect(), nats.Timeout(callTimeout))
+	if err != nil {
+		return nil, nil, err
+	}
+	streams, err := jetstream.New(connection, jetstream.WithDefaultTimeout(callTimeout))
+	return connection, streams, err
+}
+
+func (jetStreamClient) declare(address, queue string) error {
+	connection, streams, err := openJetStream(address)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	ctx := context.Background()
+	if _, err := streams.Consumer(ctx, queue, durable); err == nil {
+		return nil
+	}
+	stream, err := streams.CreateStream(ctx, jetstream.StreamConfig{Name: queue, Replicas: 3, Retention: jetstream.WorkQueuePolicy})
+	if err != nil {
+		return err
+	}
+	_, err = stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
+		Durable: durable, AckWait: 5 * time.Minute, MaxAckPending: pendingMax, MaxWaiting: pendingMax,
+	})
+	return err
+}
+
+func (jetStreamClient) publisher(address, queue string) (func([]byte) error, error) {
+	connection, streams, err := openJetStream(address)
+	return func(body []byte) error {
+		_, err := streams.Publish(context.Background(), queue, body)
+		if err != nil {
+			connection.Close()
+		}
+		return err
+	}, err
+}
+
+func (jetStreamClient) consume(address, queue string, subscribed func(), handle func([]byte) bool) error {
+	connection, streams, err := openJetStream(address)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	consumer, err := streams.Consumer(context.Background(), queue, durable)
+	if err != nil {
+		return err
+	}
+	messages, err := consumer.Messages(jetstream.PullMaxMessages(*prefetch))
+	if err != nil {
+		return err
+	}
+	subscribed()
+	for {
+		message, err := messages.Next()
+		if err != nil {
+			return err
+		}
+		if !handle(message.Data()) {
+			select {} // Next would pull another message, whether or not this one is acked
+		}
+		if err := message.Ack(); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+type rabbitMQClient struct{}
+
+func openChannel(address string) (*amqp.Connection, *amqp.Channel, error) {
+	target := url.URL{Scheme: "amqp", User: url.UserPassword(*user, *password), Host: address, Path: "/"}
+	connection, err := amqp.DialConfig(target.String(), amqp.Config{Heartbeat: time.Minute})
+	if err != nil {
+		return nil, nil, err
+	}
+	channel, err := connection.Channel()
+	if err != nil {
+		connection.Close()
+	}
+	return connection, channel, err
+}
+
+func (rabbitMQClient) declare(address, queue string) error {
+	connection, channel, err := openChannel(address)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	return err
+}
+
+func (rabbitMQClient) publisher(address, queue string) (func([]byte) error, error) {
+	connection, channel, err := openChannel(address)
+	if err != nil {
+		return nil, err
+	}
+	return func(body []byte) error {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		sent, err := channel.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body})
+		if err == nil {
+			var confirmed bool
+			if confirmed, err = sent.WaitContext(ctx); err == nil && !confirmed {
+				err = errors.New("RabbitMQ did not confirm a message")
+			}
+		}
+		if err != nil {
+			connection.Close()
+		}
+		return err
+	}, channel.Confirm(false)
+}
+
+func (rabbitMQClient) consume(address, queue string, subscribed func(), handle func([]byte) bool) error {
+	connection, channel, err := openChannel(address)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	if err := channel.Qos(*prefetch, 0, false); err != nil {
+		return err
+	}
+	messages, err := channel.Consume(queue, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	subscribed()
+	for message := range messages {
+		if handle(message.Body) {
+			if err := message.Ack(false); err != nil {
+				return err
+			}
+		}
+	}
+	return errors.New("RabbitMQ ended the consumer")
+}

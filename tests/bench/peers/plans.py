@@ -1,0 +1,67 @@
+"""Which scenarios run on which brokers, and how often."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from tests.bench.peers.celery_tasks import CELERY
+from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
+from tests.bench.peers.scenarios import ONE_PROGRAM, Scenario
+
+BROKERS = ("sybline", "release", "jetstream-always", "rabbitmq", "jetstream")
+SCENARIOS = (*FLOWS, *ONE_PROGRAM, CELERY, *MANY_CONSUMERS)  # in the order in which they run
+OURS, SYNCING = BROKERS[:2], BROKERS[:4]
+
+
+@dataclass(frozen=True)
+class Part:
+    """Scenarios that run on each of some brokers."""
+
+    brokers: Collection[str]
+    scenarios: Collection[str]
+    series: int = 3
+
+
+Plan = Sequence[Part]
+PLANS: dict[str, Plan] = {
+    "headline": (
+        Part(SYNCING, ("fleet-1", "fleet-20", "rate-1000", "one")),
+        Part(OURS, ("tasks-1024", "send-1k", "send-100", "backlog")),
+        Part(("sybline", "rabbitmq"), ("failover",)),
+    ),
+    "details": (
+        Part(
+            ("sybline", "jetstream-always", "rabbitmq"),
+            ("fleet-1-prefetch-1", "fleet-20-prefetch-1", "fleet-1-unary", "calls-8", "celery"),
+            series=2,
+        ),
+        Part(("sybline",), ("consumers",), series=1),
+    ),
+    "all": (
+        Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
+        Part(BROKERS, [each.name for each in ONE_PROGRAM]),
+        Part(("sybline", "jetstream-always", "rabbitmq"), ("failover",)),
+        Part(("sybline",), ("consumers",), series=1),
+    ),
+}
+
+
+def narrowed(plan: Plan, names: Collection[str], series: int | None) -> Plan:
+    """Return the plan for `--only` and `--series`. If both brokers and scenarios are named, they replace it."""
+    brokers = [name for name in names if name in BROKERS]
+    scenarios = [name for name in names if name not in BROKERS]
+    if brokers and scenarios:
+        plan = [Part(brokers, scenarios)]
+    return [
+        Part(
+            [name for name in part.brokers if name in (brokers or BROKERS)],
+            [name for name in part.scenarios if not scenarios or name in scenarios],
+            series or part.series,
+        )
+        for part in plan
+    ]
+
+
+def scenarios_of(plan: Plan, broker: str, series: int) -> list[Scenario]:
+    """Return what runs on a broker in one series, counted from 1."""
+    names = {name for part in plan if broker in part.brokers and series <= part.series for name in part.scenarios}
+    return [scenario for scenario in SCENARIOS if scenario.name in names]
