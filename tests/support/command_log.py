@@ -16,6 +16,7 @@ from sybline.state_machine.commands import (
     Ack,
     AdoptSettings,
     AnyCommand,
+    ApplyUser,
     AssignRole,
     Bind,
     BootstrapAdmin,
@@ -28,6 +29,7 @@ from sybline.state_machine.commands import (
     CreateRole,
     CreateUser,
     DeclareQueue,
+    DeleteOwnedQueue,
     DeleteQueue,
     DeleteRole,
     DeleteUser,
@@ -37,16 +39,19 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     Nack,
     OpenSession,
+    Owner,
     Permission,
     Purge,
     RaiseVersion,
     Redrive,
+    ReleaseUser,
     Renew,
     RenewPasswordHash,
     RenewSession,
     ReplaceRole,
     SetPassword,
     SetQueueAccess,
+    SetQueueOwner,
     Tick,
     UnassignRole,
     Unbind,
@@ -87,6 +92,7 @@ class CommandLog:
             (self._declare, 3),
             (self._administer_queue, 2),
             (self._administer_people, 2),
+            (self._manage, 3),
             (self._login, 2),
             (self._logout, 2),
             (self._publish_from_outside, 1),
@@ -244,6 +250,28 @@ class CommandLog:
                 ChangePassword(caller, PASSWORD, rng.randint(1, 3), rng.random() < 0.3),
                 SetPassword(caller, user, DEARER),
                 RenewPasswordHash("root", rng.randint(1, 3), DEARER),
+            )
+        )
+
+    def _manage(self) -> AnyCommand:
+        """Return a command of a controller, which mostly expects the right owner."""
+        if self._machine.version < ApplyUser.since:
+            return Tick()
+        rng = self._rng
+        caller, queue, user = self._caller(), rng.choice(QUEUES), rng.choice(("cid", "dan"))
+        owner, expected = Owner(rng.choice("xxy"), rng.choice(("", "data"))), rng.choice(("", "x", "x"))
+        permissions = (Permission("GetMessages", ("a",), ()),)[: rng.randint(0, 1)]
+        password = rng.choice((None, PASSWORD, DEARER, replace(PASSWORD, cost_p=2)))
+        rotation = password, rng.choice(("", "1", "2")), rng.choice((0, 5_000, 10**6))
+        applied = ApplyUser(caller, user, owner, expected, tuple(rng.sample(ROLES, 1)), "{}", permissions, *rotation)
+        return rng.choice(
+            (
+                SetQueueOwner(caller, queue, owner, expected),
+                SetQueueOwner(caller, queue, rng.choice((owner, Owner("", ""))), expected),
+                DeleteOwnedQueue(caller, queue, "x", rng.random() < 0.7),
+                applied,
+                applied,
+                ReleaseUser(caller, user, "x", rng.random() < 0.5),
             )
         )
 

@@ -49,6 +49,8 @@ DEAD_LETTER_SUFFIX: Final = "-dlq"  # The suffix that names the dead-letter queu
 USER_NAME_BYTES_MAX: Final = 128  # The longest user name.
 PASSWORD_BYTES_MAX: Final = 1024  # The longest password.
 ROLE_DOCUMENT_BYTES_MAX: Final = 64 * KIB  # The largest role document.
+OWNER_CHARACTERS_MAX: Final = 512  # The longest name of the controller that manages a queue or a user.
+PASSWORD_GRACE_MS_MAX: Final = 365 * 24 * 3_600_000  # The longest time for which a rotated password is accepted.
 ROLE_NAME_BYTES_MAX: Final = 255  # The longest role name.
 
 # --- Counts (Z-1) ---

@@ -25,6 +25,10 @@ _AUDITED: Final = frozenset(
         commands.Bind,
         commands.Unbind,
         commands.SetQueueAccess,
+        commands.SetQueueOwner,
+        commands.DeleteOwnedQueue,
+        commands.ApplyUser,
+        commands.ReleaseUser,
         commands.CreateUser,
         commands.DeleteUser,
         commands.ChangePassword,
@@ -51,6 +55,11 @@ _LOGGED_FIELDS: Final = (
     "consumers",
     "values",
     "reset",
+    "roles",
+    "expected_owner",
+    "password_version",
+    "if_empty",
+    "delete",
 )
 
 
@@ -60,6 +69,8 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> N
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
+    if isinstance(command, commands.SetQueueOwner | commands.ApplyUser):
+        changed["owner"] = command.owner.name
     outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}
     _write_line(call, type(command).__name__, **changed, **outcome)
 

@@ -37,7 +37,8 @@ class Credentials:
 
     def of(self, username: str) -> Credential | None:
         """Return a user's credential, or None for an unknown user."""
-        return self._machine().credential(username)
+        found = self._machine().credential(username)
+        return None if found is None else found.at(self._log.now_ms())
 
     def pepper_ids(self) -> list[str]:
         """Return the ids of this member's peppers, as they appear in a password hash."""
@@ -92,8 +93,14 @@ class Credentials:
         is_right = await self._hasher.verify(
             password, None if stored is None else stored.password, deadline_s=call.remaining_s()
         )
+        if not is_right and stored is not None and stored.previous is not None:  # during a rotation (M-4)
+            is_right = await self._hasher.verify(password, stored.previous, deadline_s=call.remaining_s())
         self.check_throttle(call, username)
         return is_right
+
+    async def is_current(self, call: Call, password: str, stored: Credential) -> bool:
+        """Return whether this is the user's newest password. It is not throttled: the caller may replace it anyway."""
+        return await self._hasher.verify(password, stored.password, deadline_s=call.remaining_s())
 
     async def match_password(self, call: Call, username: str, password: str, stored: Credential | None) -> str | None:
         """Like `verify`, but tolerate surrounding whitespace, which is easy to miss in a Secret.
@@ -149,7 +156,8 @@ class Credentials:
 
         Only one rehash runs at a time, so that a hashing thread stays free for logins. Others follow at later logins.
         """
-        is_wanted = self._hasher.is_outdated(credential.password)
+        # The hash of an owned user is renewed by a rotation only: the verified password may be its previous one.
+        is_wanted = self._hasher.is_outdated(credential.password) and not credential.revision
         is_known = self._machine().version >= RenewPasswordHash.since  # All members support the command.
         if is_wanted and is_known and (self._renewal is None or self._renewal.done()):
             self._renewal = asyncio.create_task(self._renew(credential, password), name="renew a password hash")
@@ -177,4 +185,4 @@ class Credentials:
 
 def _guess(password: str, stored: Credential | None) -> str:
     """Return the throttle's key for a guess. After a password change, the same text counts as a new guess."""
-    return f"{0 if stored is None else stored.epoch}:{password}"
+    return f"{0 if stored is None else max(stored.epoch, stored.revision)}:{password}"

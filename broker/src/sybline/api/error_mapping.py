@@ -192,6 +192,11 @@ def _limit(rejected: Rejected) -> CallError:
     )
 
 
+def _other_owner(rejected: Rejected) -> CallError:
+    text = "{0} belongs to {1}" if rejected.values[0] else "{0} has no owner"
+    return _text("FAILED_PRECONDITION", text)(rejected)
+
+
 def _internal(rejected: Rejected) -> CallError:
     text = "internal error while applying the command: {}"
     return call_error("INTERNAL", text, Word(rejected.subject), reason="INTERNAL")
@@ -251,6 +256,12 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.ROLE_NOT_ASSIGNED: _text("NOT_FOUND", "user with name {1} does not have role {0} to be unassigned"),
     Reason.ROLE_ASSIGNED: _text("FAILED_PRECONDITION", "role {0} is assigned to users"),
     Reason.ROLE_BUILT_IN: _text("FAILED_PRECONDITION", "role {0} is built in"),
+    Reason.OTHER_OWNER: _other_owner,
+    Reason.IS_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and has its owner"),
+    Reason.QUEUE_NOT_EMPTY: _text("FAILED_PRECONDITION", "queue {0} and its dead-letter queue hold {1} messages"),
+    Reason.USER_PROTECTED: _text(
+        "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
+    ),
     Reason.LIMIT: _limit,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal,

@@ -28,6 +28,7 @@ from sybline.util.text import trim
 from sybline.v1 import mq_pb2
 
 WRONG_PASSWORD: Final = "WRONG_PASSWORD"  # noqa: S105 - the reason of an error
+_Passwords = tuple[int, int, bool]
 
 
 class PasswordCallers:
@@ -38,7 +39,7 @@ class PasswordCallers:
         self._machine = parts.machine
         self._credentials = Credentials(parts)
         self._key = secrets.token_bytes(32)
-        self._verified: OrderedDict[str, tuple[int, bytes]] = OrderedDict()  # The epoch and digest of each user.
+        self._verified: OrderedDict[str, tuple[_Passwords, frozenset[bytes]]] = OrderedDict()  # Digests, by user.
         # Requests with the same password wait for the first one's hash. Only they keep a lock alive.
         self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
 
@@ -76,14 +77,21 @@ class PasswordCallers:
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
         """Return the user's credential if this password was verified against it."""
         credential = self._credentials.of(username)
-        epoch, digest = self._verified.get(username, (None, b""))
-        if credential is None or credential.epoch != epoch:
+        if credential is None or not (digests := self._find_digests(credential)):
             return None
-        if any(hmac.compare_digest(digest, self._digest(each)) for each in self._credentials.list_spellings(password)):
+        given = [self._digest(each) for each in self._credentials.list_spellings(password)]
+        if any(hmac.compare_digest(digest, each) for digest in digests for each in given):
             return credential
-        # Count it before any await, or a burst of guesses would all be compared before the throttle saw one.
-        self._credentials.record_guess(call, username, credential, password)
+        # Count it before any await, or a burst of guesses would all be compared before the throttle saw one. During a
+        # rotation it may be the other password, so it is counted under another text, and not remembered as wrong.
+        may_be_right = credential.previous is not None and len(digests) == 1
+        self._credentials.record_guess(call, username, credential, f"?{password}" if may_be_right else password)
         return None
+
+    def _find_digests(self, credential: Credential) -> frozenset[bytes]:
+        """Return the digests of the passwords that were verified against a credential."""
+        passwords, digests = self._verified.get(credential.username, (None, frozenset[bytes]()))
+        return digests if passwords == _identify(credential) else frozenset()
 
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
         await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
@@ -98,7 +106,7 @@ class PasswordCallers:
             raise _wrong_password()
         self._credentials.succeeded(call, username)
         self._credentials.rehash_in_background(credential, right)
-        self._verified[username] = credential.epoch, self._digest(right)
+        self._verified[username] = _identify(credential), self._find_digests(credential) | {self._digest(right)}
         self._verified.move_to_end(username)
         if len(self._verified) > limits.USERS_MAX:
             self._verified.popitem(last=False)
@@ -106,6 +114,11 @@ class PasswordCallers:
 
     def _digest(self, password: str) -> bytes:
         return hmac.digest(self._key, password.encode(), "sha256")
+
+
+def _identify(credential: Credential) -> _Passwords:
+    """Return a value that changes whenever the user's accepted passwords do."""
+    return credential.epoch, credential.revision, credential.previous is not None
 
 
 def _wrong_password() -> CallError:

@@ -35,11 +35,13 @@ _REQUIRED: Final = {
     "MQ.UserCreds": "username password",
     "MQ.UserInformation": "username",
     "sybline.v1.AddMemberRequest": "address expected_version",
+    "sybline.v1.ApplyUserRequest": "username owner",
     "sybline.v1.AssignRoleRequest": "username role",
     "sybline.v1.BindQueueRequest": "name routing_key",
     "sybline.v1.CheckAccessRequest": "action",
     "sybline.v1.CreateQueueRequest": "name",
     "sybline.v1.CreateUserRequest": "username password",
+    "sybline.v1.DeleteOwnedQueueRequest": "name expected_owner",
     "sybline.v1.DeleteQueueRequest": "name",
     "sybline.v1.DeleteRoleRequest": "name",
     "sybline.v1.DeleteUserRequest": "username",
@@ -51,9 +53,11 @@ _REQUIRED: Final = {
     "sybline.v1.PurgeQueueRequest": "name",
     "sybline.v1.PutRoleRequest": "name rights",
     "sybline.v1.RedriveMessagesRequest": "name",
+    "sybline.v1.ReleaseUserRequest": "username expected_owner",
     "sybline.v1.RemoveMemberRequest": "id expected_version",
     "sybline.v1.SetPasswordRequest": "username password",
     "sybline.v1.SetQueueAccessRequest": "name access",
+    "sybline.v1.SetQueueOwnerRequest": "name owner",
     "sybline.v1.TakeMessagesRequest": "expected_version",
     "sybline.v1.UnassignRoleRequest": "username role",
     "sybline.v1.UnbindQueueRequest": "name routing_key",
@@ -79,6 +83,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "name": "orders",
     "newPassword": "correct horse",
     "oldPassword": "battery staple",
+    "owner": {"name": "terraform"},
     "password": "battery staple",
     "queueName": "orders",
     "role": "CONSUMER",
@@ -89,7 +94,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "size": 100_000,
     "username": "shop",
 }
-_DELETING: Final = ("Delete", "Remove", "UserInformation")  # Name prefixes of destructive requests.
+_DELETING: Final = ("Delete", "Release", "Remove", "UserInformation")  # Name prefixes of destructive requests.
 _ERROR: Final = {
     "type": "object",
     "properties": {name: {"type": "string"} for name in ("message", "reason", "field")},

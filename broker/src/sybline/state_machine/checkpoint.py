@@ -53,7 +53,8 @@ class Root(Stored, frozen=True):
     producers: bytes = b""
     outside: bytes = b""
     settings: bytes = b""
-    fields_since: ClassVar = {"version": 2, "producers": 2, "outside": 2, "settings": 2}
+    ownership: bytes = b""
+    fields_since: ClassVar = {"version": 2, "producers": 2, "outside": 2, "settings": 2, "ownership": 3}
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -82,6 +83,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
         producers=state.producers.capture(capture),
         outside=state.outside.capture(capture),
         settings=state.settings.encode(),
+        ownership=state.ownership.capture(capture),
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -140,6 +142,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.sessions = sessions.Sessions.load_pages(root.sessions, reader)
     state.outside.load(root.outside, reader)
     state.settings = CommonSettings.decode(root.settings)
+    state.ownership.load(root.ownership, reader)
     _join_owners(state, owners)
     _compute(state)
     return state
@@ -182,4 +185,5 @@ def dump(state: State) -> bytes:
 
 
 def _dump_later_parts(state: State) -> tuple[object, ...]:
-    return state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
+    second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
+    return second if state.version < 3 else (*second, state.ownership.dump())

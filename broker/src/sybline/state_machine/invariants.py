@@ -30,6 +30,8 @@ def check_invariants(state: State) -> None:
     _check_routing(state)
     _check_people(state)
     _check_computed(state)
+    assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
+    assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 
 
 def _check_lists(queue: Queue) -> None:

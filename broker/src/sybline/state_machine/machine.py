@@ -7,7 +7,7 @@ state; an exception there stops the member. A duplicate of a numbered command ge
 from collections.abc import Callable
 from typing import Any
 
-from sybline.state_machine import checkpoint, cluster, commands, expiry
+from sybline.state_machine import checkpoint, cluster, commands, expiry, owned
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import login
 from sybline.state_machine.invariants import check_invariants
@@ -38,6 +38,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Unbind: queues.decide_unbind,
     commands.SetQueueAccess: queues.decide_set_queue_access,
     commands.ConfigureQueue: queues.decide_configure_queue,
+    commands.SetQueueOwner: owned.decide_set_queue_owner,
+    commands.DeleteOwnedQueue: owned.decide_delete_owned_queue,
     commands.BootstrapAdmin: accounts.decide_bootstrap_admin,
     commands.CreateUser: accounts.decide_create_user,
     commands.DeleteUser: accounts.decide_delete_user,
@@ -49,6 +51,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteRole: accounts.decide_delete_role,
     commands.AssignRole: accounts.decide_assign_role,
     commands.UnassignRole: accounts.decide_unassign_role,
+    commands.ApplyUser: owned.decide_apply_user,
+    commands.ReleaseUser: owned.decide_release_user,
     commands.OpenSession: login.decide_open_session,
     commands.CloseSession: login.decide_close_session,
     commands.EndSessions: login.decide_end_sessions,

@@ -13,7 +13,7 @@ from sybline.state_machine.accounts import listing
 from sybline.state_machine.accounts.accounts import User
 from sybline.state_machine.accounts.listing import Denial, ListedRole, ListedSession, ListedUser
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Enqueue, PasswordHash, Permission, Redrive
+from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.queues import dead_letters, live_bodies, peeking, publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
@@ -63,6 +63,17 @@ class Credential(Struct, frozen=True):
     username: str
     password: PasswordHash
     epoch: int  # An OpenSession or ChangePassword with another epoch is rejected.
+    # Only for a user with an owner; see `OwnedUser`.
+    revision: int = 0
+    version: str = ""
+    previous: PasswordHash | None = None
+    previous_until_ms: int = 0
+
+    def at(self, now_ms: int) -> "Credential":
+        """Return the credential without its previous password, if that has expired at this log time."""
+        if self.previous is None or now_ms < self.previous_until_ms:
+            return self
+        return structs.replace(self, previous=None, previous_until_ms=0)
 
 
 class StateReads:
@@ -180,6 +191,11 @@ class StateReads:
             return None
         return access.list_entries(found.producers), access.list_entries(found.consumers)
 
+    def queue_owner(self, queue: str) -> Owner | None:
+        """Return the controller that manages a queue, or the queue whose dead letters it receives."""
+        found = self._state.queues.get(queue)
+        return None if found is None else self._state.ownership.queues.get((found.owner or found).name)
+
     def may_consume(self, queue: str, user: str) -> bool:
         """Return whether the queue's access list lets the user fetch (A-5); False also for an unknown queue."""
         found = self._state.queues.get(queue)
@@ -244,11 +260,16 @@ class StateReads:
     def credential(self, username: str) -> Credential | None:
         """Return a user's credential, or None if the user is unknown."""
         user = self._state.accounts.user(username)
-        return None if user is None else _credential(user)
+        return None if user is None else _credential(self._state, user)
 
     def credentials(self) -> Iterator[Credential]:
         """Yield the credentials of all users in the order of their creation."""
-        return map(_credential, self._state.accounts)
+        return (_credential(self._state, user) for user in self._state.accounts)
+
+    def user_owner(self, username: str) -> Owner | None:
+        """Return the controller that manages a user, or None."""
+        owned = self._state.ownership.users.get(username)
+        return None if owned is None else owned.owner
 
     def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
         """Return the user and session of a valid token (S-2), or None.
@@ -362,5 +383,9 @@ def _oldest_ms(queue: Queue) -> int | None:
     return min((first.entered_s * 1000 for first in firsts if first is not None), default=None)
 
 
-def _credential(user: User) -> Credential:
-    return Credential(user.name, user.password, user.epoch)
+def _credential(state: State, user: User) -> Credential:
+    owned = state.ownership.users.get(user.name)
+    if owned is None or owned.epoch != user.epoch:
+        return Credential(user.name, user.password, user.epoch)
+    rotation = owned.revision, owned.password_version, owned.previous, owned.previous_until_ms
+    return Credential(user.name, user.password, user.epoch, *rotation)

@@ -50,6 +50,11 @@ class Reason(StrEnum):
     ROLE_NOT_ASSIGNED = "role_not_assigned"  # (role; values: user)
     ROLE_ASSIGNED = "role_assigned"  # (role) cannot be deleted
     ROLE_BUILT_IN = "role_built_in"  # (role)
+    # owners, from state version 3 on
+    OTHER_OWNER = "other_owner"  # (queue or user; values: its owner, or "")
+    IS_DEAD_LETTER = "is_dead_letter"  # (queue; values: the queue whose dead letters it has)
+    QUEUE_NOT_EMPTY = "queue_not_empty"  # (queue; values: messages, dead letters included)
+    USER_PROTECTED = "user_protected"  # (user)
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

@@ -16,6 +16,7 @@ from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
+from sybline.state_machine.ownership import Ownership
 from sybline.state_machine.queues.delays import Delays
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
@@ -114,6 +115,7 @@ class State:
         "now_ms",
         "numbers",
         "outside",
+        "ownership",
         "producers",
         "queues",
         "requests",
@@ -136,6 +138,7 @@ class State:
         self.queues: dict[str, Queue] = {}
         self.next_number = 1  # of the next queue
         self.routing = Routing()
+        self.ownership = Ownership()
         self.idempotency = IdempotencyKeys()
         self.producers = Producers()
         self.retries = RecentOutcomes()
@@ -164,5 +167,6 @@ class State:
         if queue.total:
             self.losses.add(Loss(queue.name, QUEUE_DELETED), queue.total)
         self.delays.clear(queue)
+        self.ownership.release_queue(queue.name)
         del self.queues[queue.name], self.numbers[queue.number]
         self.unparking.pop(queue.number, None)

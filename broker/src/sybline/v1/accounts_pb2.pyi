@@ -65,16 +65,68 @@ class CheckAccessResponse(_message.Message):
     def __init__(self, allowed: _Optional[bool] = ..., text: _Optional[str] = ...) -> None: ...
 
 class User(_message.Message):
-    __slots__ = ("name", "roles", "sessions", "password_hash")
+    __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PASSWORD_VERSION_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_PASSWORD_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     sessions: int
     password_hash: str
-    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ...) -> None: ...
+    owner: Owner
+    password_version: str
+    previous_password_until_ms: int
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., password_version: _Optional[str] = ..., previous_password_until_ms: _Optional[int] = ...) -> None: ...
+
+class Owner(_message.Message):
+    __slots__ = ("name", "data")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    data: str
+    def __init__(self, name: _Optional[str] = ..., data: _Optional[str] = ...) -> None: ...
+
+class ApplyUserRequest(_message.Message):
+    __slots__ = ("username", "owner", "expected_owner", "rights", "roles", "password", "password_version", "grace_ms")
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_OWNER_FIELD_NUMBER: _ClassVar[int]
+    RIGHTS_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    PASSWORD_FIELD_NUMBER: _ClassVar[int]
+    PASSWORD_VERSION_FIELD_NUMBER: _ClassVar[int]
+    GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    username: str
+    owner: Owner
+    expected_owner: str
+    rights: _containers.RepeatedCompositeFieldContainer[Right]
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    password: str
+    password_version: str
+    grace_ms: int
+    def __init__(self, username: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., expected_owner: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., roles: _Optional[_Iterable[str]] = ..., password: _Optional[str] = ..., password_version: _Optional[str] = ..., grace_ms: _Optional[int] = ...) -> None: ...
+
+class ApplyUserResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ReleaseUserRequest(_message.Message):
+    __slots__ = ("username", "expected_owner", "delete")
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_OWNER_FIELD_NUMBER: _ClassVar[int]
+    DELETE_FIELD_NUMBER: _ClassVar[int]
+    username: str
+    expected_owner: str
+    delete: bool
+    def __init__(self, username: _Optional[str] = ..., expected_owner: _Optional[str] = ..., delete: _Optional[bool] = ...) -> None: ...
+
+class ReleaseUserResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class ListUsersRequest(_message.Message):
     __slots__ = ("prefix", "page_size", "page_token", "password_hashes")

@@ -99,6 +99,16 @@ class AccountsStub:
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.EndSessionsRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_accounts__pb2.EndSessionsResponse.FromString,
                 _registered_method=True)
+        self.ApplyUser = channel.unary_unary(
+                '/sybline.v1.Accounts/ApplyUser',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.ApplyUserRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.ApplyUserResponse.FromString,
+                _registered_method=True)
+        self.ReleaseUser = channel.unary_unary(
+                '/sybline.v1.Accounts/ReleaseUser',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.ReleaseUserRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.ReleaseUserResponse.FromString,
+                _registered_method=True)
 
 
 class AccountsServicer:
@@ -197,6 +207,23 @@ class AccountsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ApplyUser(self, request, context):
+        """For controllers: creates or changes a user, its roles and its password in one step, if the user has the expected
+        owner or the new one. Sessions stay. Neither the caller nor a user with the role ROOT can have an owner. Requires
+        CreateUser, DeleteUser, CreateRole, AssignRole and UnassignRole.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReleaseUser(self, request, context):
+        """For controllers: removes the owner of a user, or deletes the user, if it has the expected owner. Requires
+        DeleteUser, and DeleteRole to delete.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AccountsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -264,6 +291,16 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.EndSessions,
                     request_deserializer=sybline_dot_v1_dot_accounts__pb2.EndSessionsRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_accounts__pb2.EndSessionsResponse.SerializeToString,
+            ),
+            'ApplyUser': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApplyUser,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.ApplyUserRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.ApplyUserResponse.SerializeToString,
+            ),
+            'ReleaseUser': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseUser,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.ReleaseUserRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.ReleaseUserResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -617,6 +654,60 @@ class Accounts:
             '/sybline.v1.Accounts/EndSessions',
             sybline_dot_v1_dot_accounts__pb2.EndSessionsRequest.SerializeToString,
             sybline_dot_v1_dot_accounts__pb2.EndSessionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApplyUser(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/ApplyUser',
+            sybline_dot_v1_dot_accounts__pb2.ApplyUserRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.ApplyUserResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseUser(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/ReleaseUser',
+            sybline_dot_v1_dot_accounts__pb2.ReleaseUserRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.ReleaseUserResponse.FromString,
             options,
             channel_credentials,
             insecure,

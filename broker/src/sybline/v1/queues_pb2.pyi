@@ -1,3 +1,4 @@
+from sybline.v1 import accounts_pb2 as _accounts_pb2
 from sybline.v1 import streams_pb2 as _streams_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -31,7 +32,7 @@ MESSAGE_STATE_DELAYED: MessageState
 MESSAGE_STATE_WAITING: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +42,7 @@ class Queue(_message.Message):
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     TOTALS_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -50,7 +52,8 @@ class Queue(_message.Message):
     counts: QueueCounts
     totals: QueueTotals
     consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ...) -> None: ...
+    owner: _accounts_pb2.Owner
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
     __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms")
@@ -242,6 +245,34 @@ class DeleteQueueRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DeleteQueueResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class SetQueueOwnerRequest(_message.Message):
+    __slots__ = ("name", "owner", "expected_owner")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_OWNER_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    owner: _accounts_pb2.Owner
+    expected_owner: str
+    def __init__(self, name: _Optional[str] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., expected_owner: _Optional[str] = ...) -> None: ...
+
+class SetQueueOwnerResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class DeleteOwnedQueueRequest(_message.Message):
+    __slots__ = ("name", "expected_owner", "if_empty")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_OWNER_FIELD_NUMBER: _ClassVar[int]
+    IF_EMPTY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    expected_owner: str
+    if_empty: bool
+    def __init__(self, name: _Optional[str] = ..., expected_owner: _Optional[str] = ..., if_empty: _Optional[bool] = ...) -> None: ...
+
+class DeleteOwnedQueueResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

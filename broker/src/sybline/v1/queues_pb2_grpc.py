@@ -89,6 +89,16 @@ class QueuesStub:
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.FromString,
                 _registered_method=True)
+        self.SetQueueOwner = channel.unary_unary(
+                '/sybline.v1.Queues/SetQueueOwner',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerResponse.FromString,
+                _registered_method=True)
+        self.DeleteOwnedQueue = channel.unary_unary(
+                '/sybline.v1.Queues/DeleteOwnedQueue',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueResponse.FromString,
+                _registered_method=True)
 
 
 class QueuesServicer:
@@ -176,6 +186,21 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetQueueOwner(self, request, context):
+        """For controllers: set or remove the owner of a queue, if it has the expected one or the new one. Needs CreateQueue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteOwnedQueue(self, request, context):
+        """For controllers: delete a queue and its dead-letter queue, if it has the expected owner. Also OK if it does not
+        exist. Needs DeleteQueue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueuesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -233,6 +258,16 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.RedriveMessages,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.SerializeToString,
+            ),
+            'SetQueueOwner': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetQueueOwner,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerResponse.SerializeToString,
+            ),
+            'DeleteOwnedQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteOwnedQueue,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -532,6 +567,60 @@ class Queues:
             '/sybline.v1.Queues/RedriveMessages',
             sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetQueueOwner(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/SetQueueOwner',
+            sybline_dot_v1_dot_queues__pb2.SetQueueOwnerRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.SetQueueOwnerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteOwnedQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/DeleteOwnedQueue',
+            sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.DeleteOwnedQueueResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,5 +1,6 @@
 """The methods of sybline.v1.Accounts. Those that the legacy API also has delegate to `api/accounts.py`."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
@@ -13,8 +14,8 @@ from sybline.api.errors import Word, build_text, call_error, no_session
 from sybline.api.gate import Gate, require_token
 from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.auth.password_hash_text import write_password_hash
-from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.state_machine.accounts.listing import ListedSession
+from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
+from sybline.state_machine.accounts.listing import ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
@@ -98,7 +99,7 @@ class AccountAdministration:
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
         users = {user.name: user for user in self._machine().users() if user.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(users), request.page_size, request.page_token)
-        shown = [pb.User(name=name, roles=users[name].roles, sessions=users[name].sessions) for name in page]
+        shown = [self._show_user(users[name]) for name in page]
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
@@ -112,6 +113,15 @@ class AccountAdministration:
             total=len(users),
             pepper_ids=self._accounts.pepper_ids() if may_create else (),
         ).SerializeToString()
+
+    def _show_user(self, user: ListedUser) -> pb.User:
+        shown = pb.User(name=user.name, roles=user.roles, sessions=user.sessions)
+        machine = self._machine()
+        if (owner := machine.user_owner(user.name)) and (credential := machine.credential(user.name)):
+            shown.owner.name, shown.owner.data = owner.name, owner.data
+            shown.password_version = credential.version
+            shown.previous_password_until_ms = credential.at(self._log.now_ms()).previous_until_ms
+        return shown
 
     async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:
         """Create a user and assign its roles. A retry assigns the roles that an earlier call did not reach.
@@ -172,13 +182,7 @@ class AccountAdministration:
 
     async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
         """Create a role or replace its permissions (A-6), which are validated like a role document."""
-        rights = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in request.rights]
-        try:
-            raw = write_role_document(request.name, rights)
-            check_role_document(raw)
-            document = parse_role_document(raw)
-        except BadRoleDocument as error:
-            raise invalid("rights", error.template, *error.values) from error
+        raw, document = parse_rights(request.name, request.rights)
         await self._gate.admit(call, Action.CREATE_ROLE)
         await self._gate.execute(call, ReplaceRole(call.caller, document.name, raw, document.permissions))
         return b""
@@ -240,6 +244,17 @@ class AccountAdministration:
 
     def _left_ms(self, until_ms: int) -> int:
         return max(0, until_ms - self._log.now_ms())
+
+
+def parse_rights(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
+    """Validate the permissions of a role like a role document, and return its text and content."""
+    permissions = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights]
+    try:
+        raw = write_role_document(role, permissions)
+        check_role_document(raw)
+        return raw, parse_role_document(raw)
+    except BadRoleDocument as error:
+        raise invalid("rights", error.template, *error.values) from error
 
 
 def _show_right(permission: Permission) -> pb.Right:

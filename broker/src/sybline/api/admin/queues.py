@@ -68,7 +68,10 @@ class QueueAdministration:
         stats, access = machine.queue(name), machine.access_list(name)
         if stats is None or access is None:
             raise queue_not_found(name)
-        return show_queue(stats, access, self._log.now_ms())
+        shown = show_queue(stats, access, self._log.now_ms())
+        if (owner := machine.queue_owner(name)) is not None:
+            shown.owner.name, shown.owner.data = owner.name, owner.data
+        return shown
 
     # --- changes ---
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:

@@ -7,6 +7,7 @@ from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
+from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.settings import SettingsAdministration
 from sybline.api.bodies import BodyReader
@@ -35,15 +36,22 @@ def build_admin_services(
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)
     settings = SettingsAdministration(parts, gate)
-    queues = _queue_methods(QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies))
+    owned = OwnerMethods(parts, gate, credentials)
+    queues = _queue_methods(
+        QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies), owned
+    )
     return (
         Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
-        Service(ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts))),
+        Service(
+            ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts), owned)
+        ),
     )
 
 
-def _queue_methods(queues: QueueAdministration, messages: MessageAdministration) -> Iterator[Method[Any]]:
+def _queue_methods(
+    queues: QueueAdministration, messages: MessageAdministration, owned: OwnerMethods
+) -> Iterator[Method[Any]]:
     pb = queues_pb2
     yield Method("ListQueues", pb.ListQueuesRequest.FromString, queues.list_queues)
     yield Method("GetQueue", pb.GetQueueRequest.FromString, queues.get_queue)
@@ -56,9 +64,11 @@ def _queue_methods(queues: QueueAdministration, messages: MessageAdministration)
     yield Method("PurgeQueue", pb.PurgeQueueRequest.FromString, messages.purge_queue)
     yield Method("PeekMessages", pb.PeekMessagesRequest.FromString, messages.peek_messages)
     yield Method("RedriveMessages", pb.RedriveMessagesRequest.FromString, messages.redrive_messages)
+    yield Method("SetQueueOwner", pb.SetQueueOwnerRequest.FromString, owned.set_queue_owner)
+    yield Method("DeleteOwnedQueue", pb.DeleteOwnedQueueRequest.FromString, owned.delete_owned_queue)
 
 
-def _account_methods(accounts: AccountAdministration) -> Iterator[Method[Any]]:
+def _account_methods(accounts: AccountAdministration, owned: OwnerMethods) -> Iterator[Method[Any]]:
     pb = accounts_pb2
     yield Method("WhoAmI", pb.WhoAmIRequest.FromString, accounts.who_am_i)
     yield Method("RenewSession", pb.RenewSessionRequest.FromString, accounts.renew_session)
@@ -73,6 +83,8 @@ def _account_methods(accounts: AccountAdministration) -> Iterator[Method[Any]]:
     yield Method("DeleteRole", pb.DeleteRoleRequest.FromString, accounts.delete_role)
     yield Method("ListSessions", pb.ListSessionsRequest.FromString, accounts.list_sessions)
     yield Method("EndSessions", pb.EndSessionsRequest.FromString, accounts.end_sessions)
+    yield Method("ApplyUser", pb.ApplyUserRequest.FromString, owned.apply_user)
+    yield Method("ReleaseUser", pb.ReleaseUserRequest.FromString, owned.release_user)
 
 
 def _member_methods(

@@ -159,7 +159,7 @@ class Accounts:
         user.epoch = epoch
 
     def renew_hash(self, user: User, password: PasswordHash) -> None:
-        """Replace the hash of the user's current password."""
+        """Replace the user's password hash, and keep its epoch."""
         self._users.changes(user.name)
         user.password = password
 

@@ -97,6 +97,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         login.end_all(state, user.name)
         state.outside.forget_user(user.name)
         state.accounts.remove_user(user)
+        state.ownership.release_user(user.name)
         state.idempotency.forget_user(user.name)
         state.producers.forget_user(user.name)
         unlist(state, user.name)
@@ -155,7 +156,8 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
 def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPasswordHash) -> Decision:
     """Decide a rehash of the same password at a higher cost. It is ignored if the password changed meanwhile."""
     user = state.accounts.user(command.username)
-    if user is None or user.epoch != command.epoch:
+    # A rotation keeps the epoch, so this could be the hash of an owned user's previous password.
+    if user is None or user.epoch != command.epoch or user.name in state.ownership.users:
         return _ALREADY
 
     def change() -> AnyReply:

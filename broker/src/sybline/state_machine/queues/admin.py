@@ -127,18 +127,19 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
 
     def change() -> AnyReply:
         letters = queue.dead_letters
-        _delete(state, queue)
+        delete(state, queue)
         if letters is not None:
             letters.changes()
             letters.owner = None
             if not letters.total:
-                _delete(state, letters)
+                delete(state, letters)
         return Done()
 
     return change
 
 
-def _delete(state: State, queue: Queue) -> None:
+def delete(state: State, queue: Queue) -> None:
+    """Remove a queue with its bindings and messages."""
     state.routing.unbind_all(queue)
     for consumer in list(queue.holdings):
         leasing.drop_holding(state, queue, consumer)

@@ -1,0 +1,122 @@
+"""The methods of sybline.v1.Queues and Accounts with which a controller, such as the operator, manages its objects."""
+
+from sybline import limits
+from sybline.api.admin.accounts import parse_rights
+from sybline.api.call import Call
+from sybline.api.context import ApiContext
+from sybline.api.credentials import Credentials
+from sybline.api.gate import Gate
+from sybline.api.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
+from sybline.state_machine.accounts.roles import ROOT, own_role
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    ApplyUser,
+    DeleteOwnedQueue,
+    Owner,
+    PasswordHash,
+    Permission,
+    ReleaseUser,
+    SetQueueOwner,
+)
+from sybline.state_machine.owned import APPLY_USER_NEEDS
+from sybline.v1 import accounts_pb2, queues_pb2
+
+
+class OwnerMethods:
+    """The handlers."""
+
+    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
+        self._machine = parts.machine
+        self._gate = gate
+        self._credentials = credentials
+
+    async def set_queue_owner(self, call: Call, request: queues_pb2.SetQueueOwnerRequest) -> bytes:
+        """Set or remove the owner of a queue by compare-and-set (M-1)."""
+        check_queue_name(request.name, field="name")
+        if not request.HasField("owner"):
+            raise invalid("owner", "owner is required; one without a name removes the owner")
+        _check_text(request.expected_owner, field="expected_owner")
+        command = SetQueueOwner(call.caller, request.name, _read_owner(request.owner), request.expected_owner)
+        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.execute(call, command)
+        return b""
+
+    async def delete_owned_queue(self, call: Call, request: queues_pb2.DeleteOwnedQueueRequest) -> bytes:
+        """Delete a queue and its dead letters if it has this owner, and optionally only if it is empty (M-2)."""
+        check_queue_name(request.name, field="name")
+        _check_text(request.expected_owner, field="expected_owner", is_required=True)
+        command = DeleteOwnedQueue(call.caller, request.name, request.expected_owner, request.if_empty)
+        await self._gate.admit(call, Action.DELETE_QUEUE)
+        await self._gate.execute(call, command)
+        return b""
+
+    async def apply_user(self, call: Call, request: accounts_pb2.ApplyUserRequest) -> bytes:
+        """Create or change a user, its roles and its password in one step (M-3, M-4)."""
+        _check_user(request)
+        owner, raw = _read_owner(request.owner), ""
+        permissions: tuple[Permission, ...] = ()
+        if request.rights:
+            raw, document = parse_rights(own_role(request.username), request.rights)
+            permissions = document.permissions
+        for action in APPLY_USER_NEEDS:
+            await self._gate.admit(call, action)
+        await self._gate.catch_up(call)
+        command = ApplyUser(
+            call.caller,
+            request.username,
+            owner,
+            request.expected_owner,
+            tuple(dict.fromkeys(request.roles)),
+            raw,
+            permissions,
+            await self._hash(call, request.username, request.password) if request.password else None,
+            request.password_version,
+            request.grace_ms,
+        )
+        await self._gate.execute(call, command)
+        return b""
+
+    async def _hash(self, call: Call, username: str, password: str) -> PasswordHash:
+        """Return the user's hash if it has this password, which tells the state machine that nothing rotates."""
+        credential = self._credentials.of(username)
+        # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
+        is_root = ROOT in (self._machine().roles_of(username) or ())
+        if credential is not None and not is_root and await self._credentials.is_current(call, password, credential):
+            return credential.password
+        return await self._credentials.hash(call, password)
+
+    async def release_user(self, call: Call, request: accounts_pb2.ReleaseUserRequest) -> bytes:
+        """Remove the owner of a user, or delete the user, if it has this owner (M-5)."""
+        check_user_name(request.username)
+        _check_text(request.expected_owner, field="expected_owner", is_required=True)
+        command = ReleaseUser(call.caller, request.username, request.expected_owner, request.delete)
+        await self._gate.admit(call, Action.DELETE_USER)
+        await self._gate.execute(call, command)
+        return b""
+
+
+def _check_user(request: accounts_pb2.ApplyUserRequest) -> None:
+    check_user_name(request.username)
+    _check_text(request.owner.name, field="owner.name", is_required=True)
+    _check_text(request.expected_owner, field="expected_owner")
+    _check_text(request.password_version, field="password_version")
+    for role in request.roles:
+        check_role_name(role, field="roles")
+    if request.password or request.password_version:
+        check_password(request.password, what="password", field="password")
+    if request.grace_ms > limits.PASSWORD_GRACE_MS_MAX:
+        raise invalid("grace_ms", "grace_ms {} exceeds the limit of {}", request.grace_ms, limits.PASSWORD_GRACE_MS_MAX)
+
+
+def _read_owner(owner: accounts_pb2.Owner) -> Owner:
+    _check_text(owner.name, field="owner.name", is_required=bool(owner.data))
+    _check_text(owner.data, field="owner.data")
+    return Owner(owner.name, owner.data)
+
+
+def _check_text(text: str, *, field: str, is_required: bool = False) -> None:
+    if is_required and not text:
+        raise invalid(field, f"{field} is required")
+    if len(text) > limits.OWNER_CHARACTERS_MAX or not (text.isascii() and text.isprintable()):
+        most = limits.OWNER_CHARACTERS_MAX
+        raise invalid(field, f"{field} must be up to {{}} printable ASCII characters: {{}}", most, text)

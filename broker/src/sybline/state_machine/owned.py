@@ -1,0 +1,237 @@
+"""The commands with which a controller manages queues and users (M-1 to M-5).
+
+Each names the owner that the controller expects, so of two controllers only one succeeds.
+"""
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.state_machine.access import ROLE_PREFIX, authorise, unlist
+from sybline.state_machine.accounts import admin as accounts
+from sybline.state_machine.accounts import roles
+from sybline.state_machine.accounts.accounts import User
+from sybline.state_machine.accounts.roles import Role
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    ApplyUser,
+    Caller,
+    DeleteOwnedQueue,
+    DeleteQueue,
+    DeleteUser,
+    Owner,
+    ReleaseUser,
+    SetQueueOwner,
+)
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.ownership import OwnedUser
+from sybline.state_machine.queues import admin as queues
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, Reply
+from sybline.state_machine.state import State
+
+_ALREADY = Done(changed=False)
+# ApplyUser does what these actions do together.
+APPLY_USER_NEEDS = (*accounts.SET_PASSWORD_NEEDS, Action.CREATE_ROLE, Action.UNASSIGN_ROLE)
+
+
+def _check_owner(subject: str, owner: Owner | None, *expected: str) -> Rejected | None:
+    name = "" if owner is None else owner.name
+    return None if name in expected else Rejected(Reason.OTHER_OWNER, subject, (name,))
+
+
+# --- queues ---
+def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) -> Decision:
+    """Decide a compare-and-set of a queue's owner (M-1). A dead-letter queue has the owner of its queue."""
+    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    if rejected is not None:
+        return rejected
+    queue = state.queues.get(command.queue)
+    if queue is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    if queue.dead_letter_of:
+        return Rejected(Reason.IS_DEAD_LETTER, queue.name, (queue.dead_letter_of,))
+    owner, wanted = state.ownership.queues.get(queue.name), command.owner
+    rejected = _check_owner(queue.name, owner, command.expected_owner, wanted.name)
+    if rejected is not None:
+        return rejected
+    if owner == (wanted if wanted.name else None):
+        return _ALREADY
+
+    def change() -> AnyReply:
+        if wanted.name:
+            state.ownership.queues.put(queue.name, wanted)
+        else:
+            state.ownership.release_queue(queue.name)
+        return Done()
+
+    return change
+
+
+def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueue) -> Decision:
+    """Decide the deletion of a queue and its dead-letter queue by their owner (M-2)."""
+    delete = queues.decide_delete_queue(state, meta, DeleteQueue(command.caller, command.queue))
+    if isinstance(delete, Reply):
+        return delete
+    queue = state.queues[command.queue]
+    rejected = _check_owner(queue.name, state.ownership.queues.get(queue.name), command.expected_owner)
+    if rejected is not None:
+        return rejected
+    letters = queue.dead_letters
+    messages = queue.total + (0 if letters is None else letters.total)
+    if command.if_empty and messages:
+        return Rejected(Reason.QUEUE_NOT_EMPTY, queue.name, (messages,))
+
+    def change() -> AnyReply:
+        delete()
+        if letters is not None and letters.name in state.queues:  # DeleteQueue keeps dead letters
+            queues.delete(state, letters)
+        return Done()
+
+    return change
+
+
+# --- users ---
+def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
+    """Decide that a user exists with this owner, these roles and this password (M-3, M-4)."""
+    rejected = _check_apply(state, command) or _check_roles(state, command)
+    if rejected is not None:
+        return rejected
+    roles.check_permissions(command.permissions)
+    own = Role(roles.own_role(command.username), command.raw, command.permissions)
+
+    def change() -> AnyReply:
+        user = state.accounts.user(command.username)
+        if user is None:
+            assert command.password is not None
+            user = state.accounts.add_user(command.username, command.password, meta.index)
+            state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
+        _set_password(state, meta, user, command)
+        _set_roles(state, user, own, command.roles)
+        return Done()
+
+    return change
+
+
+def _check_apply(state: State, command: ApplyUser) -> Rejected | None:
+    for action in APPLY_USER_NEEDS:
+        rejected = authorise(state, command.caller, action, ())
+        if rejected is not None:
+            return rejected
+    name = command.username
+    # A controller must not be able to lock out the administrators, or itself.
+    if name == command.caller.user or state.accounts.has_role(name, roles.ROOT) or roles.ROOT in command.roles:
+        return Rejected(Reason.USER_PROTECTED, name)
+    owned = state.ownership.users.get(name)
+    rejected = _check_owner(name, None if owned is None else owned.owner, command.expected_owner, command.owner.name)
+    if rejected is not None or state.accounts.user(name) is not None:
+        return rejected
+    if command.password is None:
+        return Rejected(Reason.USER_NOT_FOUND, name)
+    if len(state.accounts) >= limits.USERS_MAX:
+        return Rejected(Reason.LIMIT, "users", (limits.USERS_MAX,))
+    return None
+
+
+def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
+    own_name = roles.own_role(command.username)
+    for name in command.roles:
+        if state.accounts.role(name) is None:
+            return Rejected(Reason.ROLE_NOT_FOUND, name)
+    if len({*command.roles, own_name, roles.DENY}) > limits.ROLES_PER_USER_MAX:
+        return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
+    own = state.accounts.role(own_name)
+    if own is None:
+        is_full = state.accounts.created_roles() >= limits.ROLES_MAX
+        return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,)) if is_full else None
+    is_shared = own.user_count > state.accounts.has_role(command.username, own_name)
+    if is_shared and own.permissions != command.permissions:  # The permissions of other users would change.
+        return Rejected(Reason.ROLE_ASSIGNED, own_name)
+    return None
+
+
+def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> None:
+    """Store the owner and rotate the password.
+
+    Only a delivered password becomes the previous one. An owner that crashes before it delivers a new password tries
+    again with another, and that must not displace the password that clients have.
+    """
+    owned = state.ownership.users.get(user.name)
+    is_delivered = owned is None or bool(owned.password_version)
+    if owned is None or owned.epoch != user.epoch:
+        is_delivered = owned is None  # An adopted user keeps its password for a while, but one set by hand is undone.
+        owned = OwnedUser(command.owner, user.epoch, meta.index, "")
+    owned = structs.replace(owned, owner=command.owner)
+    if command.password is not None:
+        owned = structs.replace(owned, password_version=command.password_version)
+        if command.password != user.password:
+            if is_delivered:
+                until_ms = state.now_ms + command.grace_ms
+                owned = structs.replace(owned, previous=user.password, previous_until_ms=until_ms)
+            owned = structs.replace(owned, revision=meta.index)
+            state.accounts.renew_hash(user, command.password)
+    # A shorter grace period also applies to a rotation that is under way.
+    until_ms = min(owned.previous_until_ms, state.now_ms + command.grace_ms)
+    if until_ms <= state.now_ms:
+        owned = structs.replace(owned, previous=None, previous_until_ms=0)
+    else:
+        owned = structs.replace(owned, previous_until_ms=until_ms)
+    state.ownership.users.put(user.name, owned)
+
+
+def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...]) -> None:
+    """Give a user exactly these roles. A disabled user stays disabled, because that may be an incident response."""
+    existing = state.accounts.role(own.name)
+    if existing is None:
+        state.accounts.add_role(own)
+    elif existing.permissions != own.permissions:
+        state.accounts.replace_role(own)
+    wanted = (own.name, *others)
+    for role in list(user.roles.values()):
+        if role.name not in wanted and role.name != roles.DENY:
+            state.accounts.unassign(user, role)
+    for name in wanted:
+        if name not in user.roles:
+            found = state.accounts.role(name)
+            assert found is not None
+            state.accounts.assign(user, found)
+
+
+def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:
+    """Decide that an owner gives up a user, or deletes it together with its own role (M-5)."""
+    rejected = authorise(state, command.caller, Action.DELETE_USER, ())
+    if rejected is not None:
+        return rejected
+    owned = state.ownership.users.get(command.username)
+    if owned is None and not (command.delete and state.accounts.user(command.username) is not None):
+        return _ALREADY
+    rejected = _check_owner(command.username, None if owned is None else owned.owner, command.expected_owner)
+    if rejected is not None:
+        return rejected
+    if command.delete:
+        return _decide_deletion(state, meta, command.caller, command.username)
+
+    def change() -> AnyReply:
+        state.ownership.release_user(command.username)
+        return Done()
+
+    return change
+
+
+def _decide_deletion(state: State, meta: Meta, caller: Caller, username: str) -> Decision:
+    rejected = authorise(state, caller, Action.DELETE_ROLE, ())
+    if rejected is not None:
+        return rejected
+    if state.accounts.has_role(username, roles.ROOT):
+        return Rejected(Reason.USER_PROTECTED, username)
+    delete = accounts.decide_delete_user(state, meta, DeleteUser(caller, username))
+    if isinstance(delete, Reply):
+        return delete
+
+    def change() -> AnyReply:
+        delete()
+        role = state.accounts.role(roles.own_role(username))
+        if role is not None and not role.user_count:
+            state.accounts.remove_role(role)
+            unlist(state, ROLE_PREFIX + role.name)
+        return Done()
+
+    return change

@@ -1,0 +1,72 @@
+"""The tables of the queues and users that a controller manages, such as the operator (ADR-0017).
+
+The rules are in `owned`. An owner restricts only other controllers; administrators can still change everything.
+"""
+
+from typing import Final
+
+from msgspec import msgpack
+
+from sybline.state_machine.commands import Owner, PasswordHash
+from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.versions import Stored
+
+_ROWS_PER_PAGE: Final = 64
+
+
+class OwnedUser(Stored, frozen=True):
+    """The owner of a user, and the state of its password rotation."""
+
+    owner: Owner
+    epoch: int  # The user's epoch. If it has another one now, its password was set by hand, and the rest is void.
+    revision: int  # The log index of the last rotation. A rotation keeps the epoch, so that logins and leases stay.
+    password_version: str  # Chosen by the owner. It is empty until the owner has delivered the password.
+    previous: PasswordHash | None = None
+    previous_until_ms: int = 0
+
+
+_queues_decoder = msgpack.Decoder(list[tuple[str, Owner]])
+_users_decoder = msgpack.Decoder(list[tuple[str, OwnedUser]])
+_pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
+
+
+def _encode(rows: dict[str, Owner] | dict[str, OwnedUser]) -> bytes:
+    return msgpack.encode(list(rows.items()))
+
+
+class Ownership:
+    """The owners of queues and users, by name."""
+
+    __slots__ = ("queues", "users")
+
+    def __init__(self) -> None:
+        self.queues: Table[str, Owner] = Table(_ROWS_PER_PAGE, _encode)
+        self.users: Table[str, OwnedUser] = Table(_ROWS_PER_PAGE, _encode)
+
+    def release_queue(self, name: str) -> None:
+        """Remove the owner of a queue, if it has one."""
+        if name in self.queues:
+            self.queues.remove(name)
+
+    def release_user(self, name: str) -> None:
+        """Remove the owner of a user, if it has one, and with it the previous password."""
+        if name in self.users:
+            self.users.remove(name)
+
+    # --- checkpoints ---
+    def dump(self) -> bytes:
+        """Return everything, in order."""
+        return msgpack.encode((self.queues.dump(), self.users.dump()))
+
+    def capture(self, capture: Capture) -> bytes:
+        """Add the tables to a capture and return their page references, or b"" if nothing has an owner."""
+        if not len(self.queues) and not len(self.users):
+            return b""
+        return msgpack.encode((self.queues.capture(capture), self.users.capture(capture)))
+
+    def load(self, pages: bytes, reader: PageReader) -> None:
+        """Fill these empty tables from pages."""
+        if pages:
+            queues, users = _pages_decoder.decode(pages)
+            self.queues.load(queues, reader, _queues_decoder.decode)
+            self.users.load(users, reader, _users_decoder.decode)
