@@ -32,6 +32,25 @@ spec:
         - {protocol: TCP, port: 8080}
 
 ---
+# Source: sybline-operator/templates/deployment.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: sybline-operator
+  namespace: "sybline-system"
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: kubectl
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: sybline-operator
+      app.kubernetes.io/instance: sybline-operator
+
+---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -80,6 +99,7 @@ spec:
         - {name: Available, type: string, jsonPath: '.status.conditions[?(@.type=="Available")].status'}
         - {name: Leader, type: string, jsonPath: .status.leader}
         - {name: Tolerates, type: string, jsonPath: .status.tolerates.summary}
+        - {name: Observed, type: date, jsonPath: .status.observedAt}
         - {name: Status, type: string, jsonPath: .status.phase}
         - {name: Restart, type: string, jsonPath: .status.pendingRestart.cause, priority: 1}
         - {name: Certificate until, type: string, jsonPath: .status.tls.notAfter, priority: 1}
@@ -167,7 +187,8 @@ spec:
                 resources:
                   description: >-
                     Compute resources of each member. Messages are stored on disk, so little memory is needed. Defaults
-                    to requests of 100m CPU and 128Mi memory.
+                    to requests of 100m CPU and 128Mi memory, where the namespace's LimitRange allows them. A memory
+                    limit should be at least 256Mi.
                   type: object
                   properties: &resources
                     requests: &quantities
@@ -813,6 +834,7 @@ spec:
               type: object
               properties:
                 observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
+                observedAt: {type: string, format: date-time, description: "When the operator last wrote this status, which it does at least once a minute. If it is older than two minutes, no operator is running, and the status may be wrong."}
                 phase: {type: string, description: "Current state, in one sentence."}
                 nextStep: {type: string, description: "The step in progress, or what the operator is waiting for. Empty when the cluster is up to date."}
                 image: {type: string, description: The broker's image that pods are created with.}
@@ -919,8 +941,8 @@ spec:
                 conditions:
                   description: >-
                     The conditions are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid,
-                    Monitored, Console, Paused, and Ready, which summarises the others. Available is True when the
-                    cluster serves clients, which a new cluster does once a majority of its members vote.
+                    Monitored, Console, MemorySufficient, Paused, and Ready, which summarises the members. Available
+                    is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -1016,13 +1038,16 @@ rules:
     verbs: [get, create, patch]
   - apiGroups: [""]
     resources: [events]
-    verbs: [get, create, patch]
+    verbs: [get, list, create, patch]
+  - apiGroups: [""]
+    resources: [limitranges]
+    verbs: [list]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
   - apiGroups: [apps]
     resources: [deployments]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies, ingresses]
     verbs: [get, create, patch, delete]
@@ -1044,6 +1069,41 @@ metadata:
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
+subjects:
+  - {kind: ServiceAccount, name: sybline-operator, namespace: "sybline-system"}
+---
+# Source: sybline-operator/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: sybline-operator-lease
+  namespace: "sybline-system"
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: kubectl
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [sybline-operator]
+    verbs: [get, update]
+---
+# Source: sybline-operator/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: sybline-operator-lease
+  namespace: "sybline-system"
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: kubectl
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
   - {kind: ServiceAccount, name: sybline-operator, namespace: "sybline-system"}
 
@@ -1078,9 +1138,11 @@ metadata:
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
-  replicas: 1
+  replicas: 2
   # A single replica stops before the next one starts. Of several replicas, one stays active while the others are replaced.
-  strategy: {type: Recreate}
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
   selector:
     matchLabels:
       app.kubernetes.io/name: sybline-operator
@@ -1100,6 +1162,25 @@ spec:
       securityContext:
         runAsNonRoot: true  # the user comes from the image, or from OpenShift
         seccompProfile: {type: RuntimeDefault}
+      tolerations:
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 30
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: sybline-operator
+                    app.kubernetes.io/instance: sybline-operator
       containers:
         - name: operator
           image: sybline-operator:0.3.0
@@ -1108,6 +1189,7 @@ spec:
             - run
             - --listen=:8080
             - --log-level=info
+            - --lease=sybline-operator
           env:
             - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.3.0"}
             - name: POD_NAME

@@ -1,5 +1,5 @@
-# Several replicas elect a leader through a Lease in the release's namespace; the others stand by.
-replicas: 1
+# Replicas elect a leader through a Lease in the release's namespace. A standby takes over about 20 s after its node fails.
+replicas: 2
 # The operator's own image.
 image:
   repository: sybline-operator
@@ -18,10 +18,11 @@ resources:
   requests: {cpu: 50m, memory: 128Mi}
   limits: {memory: 512Mi}
 imagePullSecrets: []   # such as [{name: registry}]
+commonLabels: {}       # on every object of this chart; for those of a cluster, see its spec.commonMetadata
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
-tolerations: []
+tolerations: []        # a lost node is tolerated for 30 s, unless an entry here has the same key
 affinity: {}           # by default, several replicas run on different nodes if possible
 priorityClassName: ""
 serviceAccount:

@@ -74,6 +74,7 @@ def install_operator(kube: Kube, image: str, broker_image: str, *settings: str) 
         f"brokerImage={broker_image}",
         f"watchNamespaces={{{kube.namespace}}}",
         "crd.install=false",
+        "replicas=1",  # so that its metrics and log are in one pod; scenarios/operator.py runs the default
         *settings,
     ]
     helm(kube, "install", RELEASE, OPERATOR_CHART, *_sets(values))

@@ -41,7 +41,7 @@ def cluster(name: str) -> Json:
         "apiVersion": "sybline.io/v1alpha1",
         "kind": "SyblineCluster",
         "metadata": {"name": name},
-        "spec": {"image": "nowhere/sybline:none", "tls": {"mode": "Disabled"}},
+        "spec": {"image": "registry.invalid/sybline:none", "tls": {"mode": "Disabled"}},
     }
 
 

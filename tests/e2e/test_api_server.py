@@ -18,7 +18,7 @@ from tests.e2e.api_server import NOWHERE, cluster
 from tests.e2e.kube import Json, run, wait_for
 
 pytestmark = pytest.mark.kubernetes
-IMAGE = "nowhere/sybline:none"
+IMAGE = "registry.invalid/sybline:none"
 NOW = "2026-01-01T00:00:00Z"
 
 

@@ -255,7 +255,8 @@ def test_without_an_audit_log_the_operators_own_count_tells_whether_it_rests() -
     check_rest(None, before, count_writes(metrics.render().decode()))
     metrics.count_request("apply", 200)
     metrics.count_request("patch", 409)
-    with pytest.raises(AssertionError, match="wrote 2 times"):
+    metrics.count_request("patch", 200)
+    with pytest.raises(AssertionError, match="wrote 3 times"):
         check_rest(None, before, count_writes(metrics.render().decode()))
 
 

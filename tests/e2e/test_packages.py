@@ -17,7 +17,7 @@ from tests.operator.forbidden import FORBIDDEN, Forbidden
 from tests.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render, specs
 
 pytestmark = pytest.mark.kubernetes
-IMAGE = "nowhere/sybline:none"
+IMAGE = "registry.invalid/sybline:none"
 DRY = ["--server-side", "--force-conflicts", "--dry-run=server", "--validate=strict"]
 MONITORS = "monitoring.coreos.com/v1"
 

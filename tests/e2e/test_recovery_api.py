@@ -36,7 +36,7 @@ class Place:
     def __init__(self, api: KubernetesApi, names: Names) -> None:
         self.api, self.names = api, names
         uid = api.apply(cluster(names, paused=True))["metadata"]["uid"]
-        self.wanted = Wanted(ClusterSpec(), names, Owner(names.cluster, uid), "nowhere/sybline:none")
+        self.wanted = Wanted(ClusterSpec(), names, Owner(names.cluster, uid), "registry.invalid/sybline:none")
         self.pod, self.claim = names.pod(1), names.claim(1)
         self.pod_uid, self.claim_uid = self._make_pod(), self._make_claim()
 
@@ -62,7 +62,7 @@ class Place:
             "metadata": {"name": self.pod, "namespace": self.names.namespace, "labels": {CLUSTER_LABEL: "orders"}},
             "spec": {
                 "nodeSelector": {"no/such": "node"},
-                "containers": [{"name": "broker", "image": "nowhere/sybline:none"}],
+                "containers": [{"name": "broker", "image": "registry.invalid/sybline:none"}],
             },
         }
         return str(self.api.apply(body)["metadata"]["uid"])

@@ -40,7 +40,7 @@ class Site:
 
     def apply(self, size: str, **spec: Any) -> None:
         asked = {"size": size, "className": self.class_name}
-        image, tls = "nowhere/sybline:none", {"mode": "Disabled"}
+        image, tls = "registry.invalid/sybline:none", {"mode": "Disabled"}
         self.api.apply(cluster(self.names, image=image, storage=asked, tls=tls, **spec))
 
     def reconcile_once(self) -> None:

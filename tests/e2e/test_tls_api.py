@@ -43,7 +43,7 @@ class World:
 
     def look(self) -> Json:
         """Reconcile once and return the status."""
-        context = Context(self.api, "nowhere/sybline:none", now=self._now)
+        context = Context(self.api, "registry.invalid/sybline:none", now=self._now)
         reconcile(context, self.names.namespace, self.names.cluster)
         body = self.api.get(f"{GROUP}/{VERSION}", KIND, self.names.namespace, self.names.cluster)
         assert body is not None

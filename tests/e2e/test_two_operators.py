@@ -91,7 +91,7 @@ def pair(kube: Kube, tmp_path: Path) -> Iterator[Pair]:
             "apiVersion": "sybline.io/v1alpha1",
             "kind": "SyblineCluster",
             "metadata": {"name": "orders"},
-            "spec": {"image": "nowhere/sybline:none", "tls": {"mode": "Disabled"}},
+            "spec": {"image": "registry.invalid/sybline:none", "tls": {"mode": "Disabled"}},
         }
     )
     try:

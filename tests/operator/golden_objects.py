@@ -30,7 +30,10 @@ HELM_S: Final = 60.0
 CHARTS: Final = {
     "sybline-operator": (),
     "sybline-operator-everything": (
-        "replicas=2",
+        "replicas=1",
+        "commonLabels.team=shop",
+        "tolerations[0].key=node.kubernetes.io/unreachable",
+        "tolerations[0].operator=Exists",
         "watchNamespaces={shop,staging}",
         "podMonitor.enabled=true",
         "prometheusRule.enabled=true",

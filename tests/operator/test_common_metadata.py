@@ -55,6 +55,7 @@ def test_they_are_not_a_reason_to_restart() -> None:
     assert pod_template(wanted(commonMetadata=COMMON)) == pod_template(wanted())
 
 
+@pytest.mark.slow
 def test_an_existing_cluster_gets_them_and_loses_them_again(kube: Kube) -> None:
     settle(kube)
     set_spec(kube, commonMetadata=COMMON)
@@ -68,6 +69,7 @@ def test_an_existing_cluster_gets_them_and_loses_them_again(kube: Kube) -> None:
         assert "team" not in str(kube.objects[path])
 
 
+@pytest.mark.slow
 def test_pods_and_claims_are_patched_and_keep_the_keys_of_others(kube: Kube) -> None:
     settle(kube)
     add_claim(kube)

@@ -3,11 +3,27 @@ app.kubernetes.io/name: sybline-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- range $key, $value := omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" }}
+{{ $key }}: {{ $value | quote }}
+{{- end }}
 {{- end }}
 
 {{- define "operator.selector" -}}
 app.kubernetes.io/name: sybline-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{/* Kubernetes would wait five minutes before it replaces a pod on a lost node. The user's own entries win. */}}
+{{- define "operator.tolerations" -}}
+{{- $all := .Values.tolerations | default list }}
+{{- $keys := list }}
+{{- range $all }}{{ $keys = append $keys (.key | default "") }}{{ end }}
+{{- range list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" }}
+{{- if not (has . $keys) }}
+{{- $all = append $all (dict "key" . "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 30) }}
+{{- end }}
+{{- end }}
+{{- toYaml $all }}
 {{- end }}
 
 {{/* The operator's RBAC rules in a watched namespace. tests/e2e/rights.py compares them with the calls it makes. */}}
@@ -47,13 +63,16 @@ app.kubernetes.io/instance: {{ .Release.Name }}
   verbs: [get, create, patch]
 - apiGroups: [""]
   resources: [events]
-  verbs: [get, create, patch]
+  verbs: [get, list, create, patch]
+- apiGroups: [""]
+  resources: [limitranges]
+  verbs: [list]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, create, patch, delete]
 - apiGroups: [apps]
   resources: [deployments]
-  verbs: [get, create, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies, ingresses]
   verbs: [get, create, patch, delete]

@@ -55,4 +55,9 @@ RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not se
 PASSWORD_BYTES: Final = 24
 EVENT_MESSAGE_CHARACTERS_MAX: Final = 1_000  # Kubernetes rejects more than 1,024
 STATUS_TEXT_CHARACTERS_MAX: Final = 1_000
+# An unchanged status is written again after this time, so that status.observedAt shows that an operator is running.
+STATUS_REFRESH_S: Final = 60.0
+# An idle member takes 83 MB and each password check 32 MiB, and publishes are rejected at 80 % of the limit.
+MEMORY_LIMIT_MIN: Final = "256Mi"
+OOM_REPORTED_S: Final = 86_400.0  # An OOM kill stays in the status this long, unless the pod is replaced.
 SHORT_LIFE_S: Final = 60.0  # A container that failed sooner may be in a crash loop.

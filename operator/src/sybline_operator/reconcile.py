@@ -15,7 +15,7 @@ from typing import Final
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
-from sybline_operator.cluster.console import reconcile_console
+from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_workload
 from sybline_operator.cluster.given_definitions import read_definitions
 from sybline_operator.cluster.given_secrets import unusable_values
@@ -27,6 +27,7 @@ from sybline_operator.cluster.idempotent_apply import (
     refusal,
 )
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.cluster.limit_ranges import read_container_limits
 from sybline_operator.cluster.observe import observe
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.event_recorder import EventRecorder
@@ -57,7 +58,16 @@ from sybline_operator.planning.steps import (
 )
 from sybline_operator.resource.parsing import SpecError, check_references, parse_spec, watched_part
 from sybline_operator.resource.spec import ClusterSpec
-from sybline_operator.status import Condition, describe, has_changed, merge_conditions, ready_condition, with_trouble
+from sybline_operator.status import (
+    Condition,
+    describe,
+    has_changed,
+    merge_conditions,
+    ready_condition,
+    refresh_in_s,
+    with_memory_warning,
+    with_trouble,
+)
 from sybline_operator.tls.reconciler import CertificateReconciler
 
 API_VERSION = f"{GROUP}/{VERSION}"
@@ -102,6 +112,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
         context.default_image,
         context.operator_namespace,
         given.digest,
+        read_container_limits(context.api, namespace),
     )
     try:
         return _Reconcile(context, body, wanted, refused, given.problems).run()
@@ -168,7 +179,7 @@ class _Reconcile:
             pending = self._pending_restart(seen)
             goal = self._goal(spec, pending)
             missing = list(self._why_no_pod_starts(seen)) if self._may_act else []
-            children = self._apply_children(seen, missing) if self._may_act else self._release_disks(seen)
+            children = self._apply_children(seen, missing) if self._may_act else self._leave_children(seen)
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
             done, error, is_invalid = self._take(plan, admin, seen)
         if not self._is_still_wanted():  # the step may have taken seconds
@@ -195,11 +206,12 @@ class _Reconcile:
         facts.append(ready)
         if plan.step is None and not (goal.paused or goal.spec_refused):
             status["phase"] = with_trouble(status["phase"], ready, is_done=plan.is_done)
-        self._write_status(status, facts)
+        status["phase"] = with_memory_warning(status["phase"], facts)
+        refresh_s = self._write_status(status, facts)
         if not report.is_quiet:
             return limits.REQUEUE_S
         waits_for_user = goal.paused or is_invalid or plan.refusal in FOR_THE_USER
-        return requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user)
+        return min(refresh_s, requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user))
 
     def _is_still_wanted(self, *, as_read: bool = False) -> bool:
         """Return whether the resource still exists; the reconcile may have taken seconds.
@@ -253,6 +265,7 @@ class _Reconcile:
             paused=spec.paused,
             spec_refused=self._refused,
             storage_size=spec.storage.size,
+            memory_limit=str((spec.resources.get("limits") or {}).get("memory", "")),
             may_share_nodes=spec.scheduling.topology_spread_constraints == [],
             recovery=self._body["metadata"].get("annotations", {}).get(RECOVER_ANNOTATION, ""),
         )
@@ -299,16 +312,19 @@ class _Reconcile:
             self._patch_status(status)
             self._body["status"] = {**before, **status}
 
-    def _write_status(self, status: Json, facts: list[Condition]) -> None:
-        """Write the status if it has changed."""
-        before, metadata = self._body.get("status", {}), self._body["metadata"]
+    def _write_status(self, status: Json, facts: list[Condition]) -> float:
+        """Write the status if it has changed or is due for a refresh. Return the seconds until the next refresh."""
+        before, metadata, now = self._body.get("status", {}), self._body["metadata"], self._context.now()
         status["conditions"] = merge_conditions(
-            facts, before.get("conditions", []), generation=metadata["generation"], now=self._context.now()
+            facts, before.get("conditions", []), generation=metadata["generation"], now=now
         )
         self._context.metrics.clusters.update((metadata["namespace"], metadata["name"]), status)
-        if has_changed(status, before):
-            self._patch_status(status)
-            self._recorder.record_refusals(facts)
+        refresh_s = refresh_in_s(before, now)
+        if refresh_s and not has_changed(status, before):
+            return refresh_s
+        self._patch_status({**status, "observedAt": now})
+        self._recorder.record_refusals(facts)
+        return limits.STATUS_REFRESH_S
 
     def _patch_status(self, status: Json) -> None:
         """Write into the status of the resource that was read at the beginning.
@@ -371,7 +387,8 @@ class _Reconcile:
         self._unwritten = "; ".join(str(error) for error in errors if not is_refusal(error))
         refused = [*missing, *(str(error) for error in errors if is_refusal(error))]
         wrong = [_not_valid(refused)] if refused else []
-        return [*wrong, reconcile_pod_monitor(self._api, self._wanted), reconcile_console(self._api, self._wanted)]
+        console = reconcile_console(self._api, self._wanted, self._context.now())
+        return [*wrong, reconcile_pod_monitor(self._api, self._wanted), console]
 
     def _apply_quiet(self, seen: Observed) -> Iterator[ApiError]:
         """Apply the objects and yield the errors. An object that cannot be written does not hold up the others."""
@@ -403,6 +420,10 @@ class _Reconcile:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
         return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
 
+    def _leave_children(self, seen: Observed) -> list[Condition]:
+        """Return the conditions about the objects of a cluster that is paused or has an invalid spec."""
+        return [*self._release_disks(seen), console_condition(self._api, self._wanted.names, self._context.now())]
+
     def _release_disks(self, seen: Observed) -> list[Condition]:
         """Release disks from the resource if the spec says so, even if the rest of the spec is rejected."""
         spec = self._wanted.spec
@@ -425,7 +446,8 @@ def requeue_after_s(facts: Iterable[Condition], *, is_done: bool, waits_for_user
         return limits.RECONCILE_DEGRADED_S
     if not is_done:
         return limits.REQUEUE_S
-    is_degraded = any(fact.type == "Degraded" and fact.is_true for fact in facts)
+    # The console's pods are not watched, so they are polled while they do not run.
+    is_degraded = any((fact.type == "Degraded" and fact.is_true) or fact.reason in POLLED_REASONS for fact in facts)
     return limits.RECONCILE_DEGRADED_S if is_degraded else limits.RECONCILE_IDLE_S
 
 

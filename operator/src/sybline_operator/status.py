@@ -1,8 +1,8 @@
 """Builds the status of a SyblineCluster from the observed state and the plan. Pure.
 
-A condition keeps the time of its last change. An unchanged status is not written, because each write wakes the
-operator. `status.members` is also the record of which disk belongs to which member, so unknown values keep their last
-known ones.
+A condition keeps the time of its last change. An unchanged status is written only once a minute, to refresh
+`observedAt`, because each write wakes every watcher. `status.members` is also the record of which disk belongs to which
+member, so unknown values keep their last known ones.
 """
 
 import hashlib
@@ -12,11 +12,13 @@ from typing import Any, Final
 
 from sybline_operator import limits
 from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests.workload import image_of
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_take_clients, tolerance
+from sybline_operator.planning.memory import memory_trouble
 from sybline_operator.planning.observation import MemberSeen, MemberStatusSeen, Observed, Recorded
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
 from sybline_operator.planning.restarts import PendingRestart
@@ -33,6 +35,7 @@ CONDITIONS: Final = (
     "SpecValid",
     "Monitored",
     "Console",
+    "MemorySufficient",
     "Paused",
 )
 
@@ -99,7 +102,7 @@ def describe(
     if unwritten:
         found.insert(0, Trouble(Refusal.OBJECT_NOT_WRITTEN, unwritten))
     facts = _conditions(seen, plan, goal, ready, news, has_failed=bool(last_error))
-    return status, [*facts, _degraded(found)]
+    return status, [*facts, _memory(seen, goal), _degraded(found)]
 
 
 # These refusals follow from another problem; Ready names that one.
@@ -150,6 +153,18 @@ def with_trouble(phase: str, ready: Condition, *, is_done: bool = True) -> str:
     if is_done:
         return _short(f"{phase}; {ready.message or ready.reason}")
     return _short(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _distance(ready) == 0 else phase
+
+
+def with_memory_warning(phase: str, facts: list[Condition]) -> str:
+    """Add the warning about memory to the column STATUS. It does not affect Ready, because the members serve."""
+    warnings = [fact.message for fact in facts if fact.type == "MemorySufficient" and not fact.is_true]
+    return _short("; ".join([phase, *warnings]))
+
+
+def refresh_in_s(status: Mapping[str, Any], now: str) -> float:
+    """Return the seconds until the stored status must be written again to show its age, or 0 if that is due."""
+    observed_at = status.get("observedAt")
+    return max(0.0, limits.STATUS_REFRESH_S - seconds_between(observed_at, now)) if observed_at else 0.0
 
 
 def merge_conditions(facts: list[Condition], before: list[Json], *, generation: int, now: str) -> list[Json]:
@@ -256,6 +271,13 @@ def _recovery(seen: Observed, goal: Goal) -> Condition:
     loss = recovery.assess(seen)
     is_offered = loss is not None and loss.is_offered
     return Condition("Recovery", False, "Offered" if is_offered else "NotNeeded")
+
+
+def _memory(seen: Observed, goal: Goal) -> Condition:
+    trouble = memory_trouble(seen, goal.memory_limit)
+    if trouble is None:
+        return Condition("MemorySufficient", True, "NoWarning")
+    return Condition("MemorySufficient", False, trouble.reason, trouble.text)
 
 
 def _degraded(found: list[Trouble]) -> Condition:

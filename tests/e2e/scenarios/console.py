@@ -50,7 +50,7 @@ def log_in(port: int) -> str:
 
 def selector(life: Life) -> str:
     """Return what finds the console's pod."""
-    return f"app.kubernetes.io/name=sybline-console,sybline.io/cluster={life.name}"
+    return f"app.kubernetes.io/name=sybline-console,sybline.io/part-of={life.name}"
 
 
 def hosts(life: Life) -> list[str]:

@@ -233,7 +233,7 @@ def stop_and_heal(life: Life, bad: Json, good: Json, trouble: str) -> None:
 
 def bad_image(life: Life) -> None:
     """Roll out an image that does not exist."""
-    missing = "nowhere/sybline:none"
+    missing = "registry.invalid/sybline:none"
     stop_and_heal(life, {"image": missing}, {"image": life.image}, "nowhere")
 
 

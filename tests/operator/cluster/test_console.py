@@ -1,5 +1,7 @@
 """The web console of a cluster: its objects come and go with the spec, and no refusal stops the cluster."""
 
+import copy
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -14,6 +16,7 @@ from sybline_operator.resource.parsing import SpecError
 from sybline_operator.status import merge_conditions
 from tests.operator.desired import NAMES, wanted
 
+NOW = "2026-01-01T00:10:00Z"
 HOST = {"enabled": True, "ingress": {"host": "console.test", "tlsSecretName": "console-tls"}}
 
 
@@ -23,6 +26,9 @@ class Server:
     def __init__(self, error: int = 0) -> None:
         self.error = error
         self.deleted: list[str] = []
+        self.pods: list[Json] = []
+        self.applies = 0
+        self.webhook: Callable[[Json], Json] = lambda body: body
         self.objects: dict[str, Json] = {}
 
     def _check(self) -> None:
@@ -33,9 +39,16 @@ class Server:
         self._check()
         return self.objects.get(kind)
 
+    def list(self, *_: object) -> list[Json]:
+        return self.pods
+
+    def preview_apply(self, body: Json) -> Json:
+        return self.webhook(copy.deepcopy(body))
+
     def apply(self, body: Json) -> Json:
         self._check()
-        self.objects[body["kind"]] = {**body, "metadata": {**body["metadata"], "uid": "1"}}
+        self.objects[body["kind"]] = self.preview_apply({**body, "metadata": {**body["metadata"], "uid": "1"}})
+        self.applies += 1
         return body
 
     def delete(self, _: str, kind: str, *__: str, uid: str) -> bool:
@@ -45,12 +58,12 @@ class Server:
 
 
 def keep(server: Any, **console: Any) -> Any:
-    return reconcile_console(server, wanted(console=console))
+    return reconcile_console(server, wanted(console=console), NOW)
 
 
 def test_the_objects_come_and_go_with_the_spec() -> None:
     server = Server()
-    assert keep(server, **HOST).is_true
+    assert keep(server, **HOST).reason == "ConsoleStarting"
     assert server.objects.keys() == {"Deployment", "Service", "Ingress"}
     keep(server, enabled=True)
     assert server.objects.keys() == {"Deployment", "Service"}
@@ -97,3 +110,51 @@ def test_the_ingress_has_the_path_and_the_console_knows_of_https(more: Json, pat
     there = wanted(console={"enabled": True, "ingress": {"host": "console.test", **more}})
     assert ingress(there)["spec"]["rules"][0]["http"]["paths"][0]["path"] == path
     assert ("--https" in deployment(there)["spec"]["template"]["spec"]["containers"][0]["args"]) is is_https
+
+
+def pod(created: str = NOW, **container: Any) -> Json:
+    status = {"containerStatuses": [{"name": "console", "image": "x:1", **container}]}
+    return {"metadata": {"name": "orders-console-a", "creationTimestamp": created}, "status": status}
+
+
+QUOTA = {"conditions": [{"type": "ReplicaFailure", "status": "True", "message": "must specify limits.memory"}]}
+NO_IMAGE = pod(state={"waiting": {"reason": "ErrImagePull"}})
+
+
+@pytest.mark.parametrize(
+    ("status", "pods", "is_true", "reason", "words"),
+    [
+        ({"readyReplicas": 1, "updatedReplicas": 1, "replicas": 1}, [], True, "ConsoleReady", ""),
+        ({}, [pod()], False, "ConsoleStarting", ""),
+        (QUOTA, [], False, "ConsoleUnavailable", "must specify limits.memory"),
+        ({}, [NO_IMAGE], False, "ConsoleUnavailable", "ImagePullBackOff: x:1"),
+        ({}, [pod("2026-01-01T00:00:00Z")], False, "ConsoleUnavailable", "kubectl describe pod"),
+        ({"readyReplicas": 1, "updatedReplicas": 1, "replicas": 2}, [NO_IMAGE], True, "ConsoleUpdating", "x:1"),
+    ],
+)
+def test_the_condition_reports_what_runs(
+    status: Json, pods: list[Json], is_true: bool, reason: str, words: str
+) -> None:
+    server = Server()
+    keep(server, enabled=True)
+    server.objects["Deployment"]["status"], server.pods = status, pods
+    found = keep(server, enabled=True)
+    assert (found.is_true, found.reason) == (is_true, reason)
+    assert words in found.message
+
+
+def test_an_image_that_a_webhook_rewrites_is_not_applied_again_but_one_that_a_user_edits_is() -> None:
+    def mirror(body: Json) -> Json:
+        if body["kind"] == "Deployment":
+            body["spec"]["template"]["spec"]["containers"][0]["image"] = "mirror.test/sybline:1"
+        return body
+
+    server = Server()
+    server.webhook = mirror
+    keep(server, enabled=True)
+    before = server.applies
+    keep(server, enabled=True)
+    assert server.applies == before
+    server.objects["Deployment"]["spec"]["template"]["spec"]["containers"][0]["image"] = "edited:1"
+    keep(server, enabled=True)
+    assert server.applies == before + 1

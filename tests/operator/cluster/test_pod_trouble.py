@@ -4,8 +4,12 @@ from typing import Any
 
 import pytest
 
-from sybline_operator.cluster.observe import _trouble
+from sybline_operator.cluster.pod_trouble import pod_trouble
 from sybline_operator.json_object import Json
+
+
+def _trouble(status: Json, container: Json) -> str:
+    return pod_trouble({"status": {**status, "containerStatuses": [{"name": "broker", **container}]}}, "broker")
 
 
 def waiting(reason: str, message: str, **more: Any) -> Json:

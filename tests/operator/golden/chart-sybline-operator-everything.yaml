@@ -66,19 +66,17 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: sybline-system
 spec:
-  replicas: 2
+  replicas: 1
   selector:
     matchLabels:
       app.kubernetes.io/instance: release
       app.kubernetes.io/name: sybline-operator
   strategy:
-    rollingUpdate:
-      maxSurge: 0
-      maxUnavailable: 1
-    type: RollingUpdate
+    type: Recreate
   template:
     metadata:
       annotations:
@@ -90,22 +88,11 @@ spec:
         app.kubernetes.io/version: 0.3.0
         team: shop
     spec:
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - podAffinityTerm:
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/instance: release
-                  app.kubernetes.io/name: sybline-operator
-              topologyKey: kubernetes.io/hostname
-            weight: 100
       containers:
       - args:
         - run
         - --listen=:8080
         - --log-level=info
-        - --lease=release
         - --namespace=shop
         - --namespace=staging
         env:
@@ -174,6 +161,13 @@ spec:
           type: RuntimeDefault
       serviceAccountName: release
       terminationGracePeriodSeconds: 90
+      tolerations:
+      - key: node.kubernetes.io/unreachable
+        operator: Exists
+      - effect: NoExecute
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+        tolerationSeconds: 30
       volumes:
       - emptyDir:
           medium: Memory
@@ -188,6 +182,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: sybline-system
 spec:
@@ -206,23 +201,6 @@ spec:
   policyTypes:
   - Ingress
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  labels:
-    app.kubernetes.io/instance: release
-    app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.3.0
-  name: release
-  namespace: sybline-system
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/instance: release
-      app.kubernetes.io/name: sybline-operator
----
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -232,6 +210,7 @@ metadata:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
     release: prometheus
+    team: shop
   name: release
   namespace: sybline-system
 spec:
@@ -254,6 +233,7 @@ metadata:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
     release: prometheus
+    team: shop
   name: release
   namespace: sybline-system
 spec:
@@ -453,6 +433,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: shop
 rules:
@@ -556,8 +537,15 @@ rules:
   - events
   verbs:
   - get
+  - list
   - create
   - patch
+- apiGroups:
+  - ''
+  resources:
+  - limitranges
+  verbs:
+  - list
 - apiGroups:
   - policy
   resources:
@@ -573,6 +561,8 @@ rules:
   - deployments
   verbs:
   - get
+  - list
+  - watch
   - create
   - patch
   - delete
@@ -613,6 +603,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: staging
 rules:
@@ -716,8 +707,15 @@ rules:
   - events
   verbs:
   - get
+  - list
   - create
   - patch
+- apiGroups:
+  - ''
+  resources:
+  - limitranges
+  verbs:
+  - list
 - apiGroups:
   - policy
   resources:
@@ -733,6 +731,8 @@ rules:
   - deployments
   verbs:
   - get
+  - list
+  - watch
   - create
   - patch
   - delete
@@ -766,33 +766,6 @@ rules:
   - delete
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  labels:
-    app.kubernetes.io/instance: release
-    app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.3.0
-  name: release-lease
-  namespace: sybline-system
-rules:
-- apiGroups:
-  - coordination.k8s.io
-  resources:
-  - leases
-  verbs:
-  - create
-- apiGroups:
-  - coordination.k8s.io
-  resourceNames:
-  - release
-  resources:
-  - leases
-  verbs:
-  - get
-  - update
----
-apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   labels:
@@ -800,6 +773,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: shop
 roleRef:
@@ -819,31 +793,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: staging
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: release
-subjects:
-- kind: ServiceAccount
-  name: release
-  namespace: sybline-system
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  labels:
-    app.kubernetes.io/instance: release
-    app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.3.0
-  name: release-lease
-  namespace: sybline-system
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: release-lease
 subjects:
 - kind: ServiceAccount
   name: release
@@ -857,6 +813,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -879,5 +836,6 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.3.0
+    team: shop
   name: release
   namespace: sybline-system

@@ -108,8 +108,15 @@ rules:
   - events
   verbs:
   - get
+  - list
   - create
   - patch
+- apiGroups:
+  - ''
+  resources:
+  - limitranges
+  verbs:
+  - list
 - apiGroups:
   - policy
   resources:
@@ -125,6 +132,8 @@ rules:
   - deployments
   verbs:
   - get
+  - list
+  - watch
   - create
   - patch
   - delete
@@ -231,13 +240,16 @@ metadata:
   name: release
   namespace: sybline-system
 spec:
-  replicas: 1
+  replicas: 2
   selector:
     matchLabels:
       app.kubernetes.io/instance: release
       app.kubernetes.io/name: sybline-operator
   strategy:
-    type: Recreate
+    rollingUpdate:
+      maxSurge: 0
+      maxUnavailable: 1
+    type: RollingUpdate
   template:
     metadata:
       labels:
@@ -246,11 +258,22 @@ spec:
         app.kubernetes.io/name: sybline-operator
         app.kubernetes.io/version: 0.3.0
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: release
+                  app.kubernetes.io/name: sybline-operator
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       containers:
       - args:
         - run
         - --listen=:8080
         - --log-level=info
+        - --lease=release
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
           value: sybline:0.3.0
@@ -314,6 +337,15 @@ spec:
           type: RuntimeDefault
       serviceAccountName: release
       terminationGracePeriodSeconds: 90
+      tolerations:
+      - effect: NoExecute
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+        tolerationSeconds: 30
+      - effect: NoExecute
+        key: node.kubernetes.io/unreachable
+        operator: Exists
+        tolerationSeconds: 30
       volumes:
       - emptyDir:
           medium: Memory
@@ -341,6 +373,69 @@ spec:
       app.kubernetes.io/name: sybline-operator
   policyTypes:
   - Ingress
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.3.0
+  name: release
+  namespace: sybline-system
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/instance: release
+      app.kubernetes.io/name: sybline-operator
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.3.0
+  name: release-lease
+  namespace: sybline-system
+rules:
+- apiGroups:
+  - coordination.k8s.io
+  resources:
+  - leases
+  verbs:
+  - create
+- apiGroups:
+  - coordination.k8s.io
+  resourceNames:
+  - release
+  resources:
+  - leases
+  verbs:
+  - get
+  - update
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.3.0
+  name: release-lease
+  namespace: sybline-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: release-lease
+subjects:
+- kind: ServiceAccount
+  name: release
+  namespace: sybline-system
 ---
 apiVersion: v1
 kind: Service

@@ -109,7 +109,8 @@ metadata:
 spec:
   clusterIP: None
   ports:
-  - name: peer
+  - appProtocol: tcp
+    name: tcp-peer
     port: 1111
     protocol: TCP
     targetPort: peer

@@ -113,7 +113,8 @@ metadata:
 spec:
   clusterIP: None
   ports:
-  - name: peer
+  - appProtocol: tcp
+    name: tcp-peer
     port: 1111
     protocol: TCP
     targetPort: peer
@@ -656,6 +657,14 @@ spec:
             drop:
             - ALL
           readOnlyRootFilesystem: true
+        startupProbe:
+          exec:
+            command:
+            - python3
+            - -c
+            - "\nimport socket, time\nwhile socket.socket().connect_ex((\"127.0.0.1\", 8080)):\n    time.sleep(0.2)\n"
+          periodSeconds: 2
+          timeoutSeconds: 120
         volumeMounts:
         - mountPath: /etc/sybline/ca
           name: ca
@@ -707,7 +716,8 @@ metadata:
     uid: 0b6e0c9e-0000-4000-8000-000000000000
 spec:
   ports:
-  - name: http
+  - appProtocol: http
+    name: http
     port: 8080
     protocol: TCP
     targetPort: http

@@ -44,7 +44,7 @@ def test_members_ask_for_something_unless_the_spec_says_what() -> None:
 
 def test_default_resources_are_no_reason_to_restart_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     after = workload.pod_template(wanted())
-    monkeypatch.setattr(workload, "DEFAULT_RESOURCES", {})  # as an earlier operator had it
+    monkeypatch.setattr(workload, "DEFAULT_REQUESTS", {})  # as an earlier operator had it
     before = workload.pod_template(wanted())
     assert before != after
     assert before["metadata"] == after["metadata"]

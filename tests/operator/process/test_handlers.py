@@ -33,7 +33,7 @@ KINDS = {
         "services": "Service",
         "namespaces": "Namespace",  # kopf checks that this kind exists
     },
-    ("apps", "v1"): {"statefulsets": "StatefulSet"},
+    ("apps", "v1"): {"statefulsets": "StatefulSet", "deployments": "Deployment"},
     ("sybline.io", "v1alpha1"): {"syblineclusters": "SyblineCluster"},
 }
 

@@ -107,5 +107,5 @@ def test_the_rules_of_the_pod_template_are_those_of_the_operator() -> None:
 def test_a_person_sees_in_one_line_how_a_cluster_is() -> None:
     columns = [column["name"] for column in VERSION["additionalPrinterColumns"]]
     shown = [c["name"] for c in VERSION["additionalPrinterColumns"] if not c.get("priority")]
-    assert shown == ["Members", "Ready", "Available", "Leader", "Tolerates", "Status", "Age"]
+    assert shown == ["Members", "Ready", "Available", "Leader", "Tolerates", "Observed", "Status", "Age"]
     assert {"Restart", "Certificate until", "Image"} <= set(columns)

@@ -1,26 +1,35 @@
 """Reconciles the web console's objects. A failure becomes a condition and blocks nothing else."""
 
+from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final
 
+from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.cluster.pod_trouble import pod_trouble
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests import console
-from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.names import Names
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.status import Condition
 
 CONDITION: Final = "Console"
+_STARTING: Final = "ConsoleStarting"
+_UPDATING: Final = "ConsoleUpdating"
+POLLED_REASONS: Final = frozenset({_STARTING, _UPDATING, Refusal.CONSOLE_UNAVAILABLE})
+_NOT_ASKED: Final = Condition(CONDITION, False, "NotAsked", "spec.console.enabled is false")
 
 
-def reconcile_console(api: KubernetesApi, wanted: Wanted) -> Condition:
+def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition:
     """Create or delete the objects as the spec says, and return the condition.
 
     Raises:
         ApiError: the API server does not respond. A rejection becomes the condition.
     """
     asked, name = wanted.spec.console, wanted.names.console
-    not_asked = Condition(CONDITION, False, "NotAsked", "spec.console.enabled is false")
     try:
         if asked.enabled:
             apply_if_changed(api, wanted.names, console.service(wanted))
@@ -35,11 +44,55 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted) -> Condition:
             delete_ours(api, wanted, *console.INGRESS, name)
     except ApiError as error:
         if not asked.enabled and error.status == HTTPStatus.FORBIDDEN:
-            return not_asked  # An operator that may not manage Deployments has created none.
+            return _NOT_ASKED  # An operator that may not manage Deployments has created none.
         if not is_object_error(error):
             raise
         return Condition(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
-    return Condition(CONDITION, True, "ConsoleApplied") if asked.enabled else not_asked
+    return console_condition(api, wanted.names, now) if asked.enabled else _NOT_ASKED
+
+
+def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
+    """Return whether a pod of the console is ready, and why the desired one is not.
+
+    Raises:
+        ApiError: the API server does not respond.
+    """
+    try:
+        found = api.get(*console.DEPLOYMENT, names.namespace, names.console)
+    except ApiError as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        found = None  # An operator that may not manage Deployments has created none.
+    if found is None or not is_ours(found, names):
+        return Condition(CONDITION, False, _NOT_ASKED.reason, "there is no console")
+    status = found.get("status", {})
+    is_ready = bool(status.get("readyReplicas"))
+    is_observed = status.get("observedGeneration") == found["metadata"].get("generation")
+    if is_ready and is_observed and status.get("updatedReplicas") == status.get("replicas"):
+        return Condition(CONDITION, True, "ConsoleReady")
+    trouble = _trouble(status, api.list("v1", "Pod", names.namespace, names.console_selector), now)
+    if is_ready:
+        return Condition(CONDITION, True, _UPDATING, f"the previous pod serves; the new one: {trouble or 'starting'}")
+    if trouble:
+        return Condition(CONDITION, False, Refusal.CONSOLE_UNAVAILABLE, trouble)
+    return Condition(CONDITION, False, _STARTING, "its pod is not ready yet")
+
+
+def _trouble(status: Json, pods: Iterable[Json], now: str) -> str:
+    """Return why the Deployment has no ready pod of its current template, or "" if it may just be starting."""
+    for condition in status.get("conditions", ()):
+        if condition["type"] == "ReplicaFailure" and condition["status"] == "True":
+            return str(condition.get("message", "Kubernetes rejects its pod"))
+    for pod in pods:
+        about = pod["metadata"]
+        readiness = next((each for each in pod.get("status", {}).get("conditions", ()) if each["type"] == "Ready"), {})
+        if "deletionTimestamp" in about or readiness.get("status") == "True":
+            continue
+        if trouble := pod_trouble(pod, console.COMPONENT):
+            return f"{about['name']}: {trouble}"
+        if seconds_between(readiness.get("lastTransitionTime") or about["creationTimestamp"], now) >= limits.START_S:
+            return f"{about['name']} is not ready: `kubectl describe pod {about['name']}` says why"
+    return ""
 
 
 def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:

@@ -60,15 +60,16 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
         ApiError: the API server rejects the request, or the object belongs to another owner.
     """
     intent, about = digest(body), body["metadata"]
+    annotations = {**about.get("annotations", {}), HASH_ANNOTATION: intent}
+    whole = {**body, "metadata": {**about, "annotations": annotations}}
     found = api.get(body["apiVersion"], body["kind"], about["namespace"], about["name"])
     if found is not None:
         if not is_ours(found, names):
             what = f"apply {body['kind']} {about['name']}"
             raise ApiError(what, HTTPStatus.UNPROCESSABLE_ENTITY, "it exists already and belongs to another owner")
-        if _same(body, found, intent):
+        has_intent = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION) == intent
+        if has_intent and (_covers(found, body) or _differs_only_by_webhooks(api, whole, found)):
             return
-    annotations = {**about.get("annotations", {}), HASH_ANNOTATION: intent}
-    whole = {**body, "metadata": {**about, "annotations": annotations}}
     try:
         api.apply(whole)
     except ApiError as error:
@@ -107,10 +108,17 @@ def keep_from_pruning(api: KubernetesApi, names: Names, secret: str) -> None:
         api.patch("v1", "Secret", names.namespace, secret, {"metadata": about})
 
 
-def _same(body: Json, found: Json, intent: str) -> bool:
-    """Return whether the stored object has all desired values, not only the hash."""
-    stored = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION)
-    return stored == intent and _covers(found, body)
+def _differs_only_by_webhooks(api: KubernetesApi, body: Json, found: Json) -> bool:
+    """Return whether an apply would change nothing, because a webhook rewrites values such as images every time."""
+    if "template" not in body.get("spec", {}):
+        return False  # Webhooks rewrite pod templates, and other objects differ because someone edited them.
+    try:
+        preview = api.preview_apply(body)
+    except ApiError as error:
+        if not is_object_error(error):
+            raise
+        return False  # The apply reports the error, or repairs its cause.
+    return bool(preview["spec"] == found["spec"] and _covers(found["metadata"], body["metadata"]))
 
 
 def _covers(found: Any, wanted: Any) -> bool:

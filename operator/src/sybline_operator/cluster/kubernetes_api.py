@@ -21,6 +21,7 @@ from sybline_operator.names import FIELD_MANAGER
 _JSON: Final = "application/json"
 _MERGE: Final = "application/merge-patch+json"
 _APPLY: Final = "application/apply-patch+yaml"  # JSON is YAML
+_AS_MANAGER: Final = {"fieldManager": FIELD_MANAGER, "force": "true"}
 _STRICTLY: Final = {"fieldValidation": "Strict"}
 # The API server gets this share of our timeout. It then reports a hanging webhook, which would otherwise look like an
 # outage of the API server itself.
@@ -84,18 +85,28 @@ class KubernetesApi:
         except _Absent:
             return None
 
-    def list(self, api_version: str, kind: str, namespace: str, labels: Mapping[str, str]) -> Sequence[Json]:
-        """Return the objects with these labels."""
-        selector = ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
-        path = _path(api_version, kind, namespace)
-        found = self._call("list", path, query={"labelSelector": selector})
+    def list(
+        self,
+        api_version: str,
+        kind: str,
+        namespace: str,
+        labels: Mapping[str, str],
+        *,
+        fields: Mapping[str, str] | None = None,
+    ) -> Sequence[Json]:
+        """Return the objects with these labels and field values."""
+        query = {"labelSelector": _selector(labels), **({"fieldSelector": _selector(fields)} if fields else {})}
+        found = self._call("list", _path(api_version, kind, namespace), query=query)
         return list(found["items"])
+
+    def preview_apply(self, body: Json) -> Json:
+        """Return the object as `apply` would store it, with the changes of mutating webhooks. Nothing is written."""
+        return self._call("dry-run", _path_of(body), query={**_AS_MANAGER, "dryRun": "All"}, body=body, content=_APPLY)
 
     # --- writes ---
     def apply(self, body: Json) -> Json:
         """Apply an object (server-side apply). It removes fields that we no longer send, and keeps those of others."""
-        query = {"fieldManager": FIELD_MANAGER, "force": "true"}
-        return self._write("apply", _path_of(body), body, query=query, content=_APPLY)
+        return self._write("apply", _path_of(body), body, query=_AS_MANAGER, content=_APPLY)
 
     def create(self, body: Json, *, strictly: bool = False, dry_run: bool = False) -> bool:
         """Create an object, and return False if it already exists.
@@ -252,6 +263,10 @@ def _path(api_version: str, kind: str, namespace: str, name: str = "") -> str:
     root = f"/apis/{api_version}" if "/" in api_version else f"/api/{api_version}"
     scope = f"/namespaces/{namespace}" if namespace else ""
     return f"{root}{scope}/{plural(kind)}" + (f"/{name}" if name else "")
+
+
+def _selector(values: Mapping[str, str]) -> str:
+    return ",".join(f"{key}={value}" for key, value in sorted(values.items()))
 
 
 def _path_of(body: Json) -> str:

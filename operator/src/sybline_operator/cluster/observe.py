@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import datetime
+from http import HTTPStatus
 from typing import Final
 
 from sybline.addresses import join_address
@@ -20,6 +20,7 @@ from sybline_operator.cluster.broker_admin import BrokerAdmin, Credentials
 from sybline_operator.cluster.claims import read_claims, recorded
 from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, pod_trouble
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_more, lasted_s, seconds_between
@@ -44,9 +45,7 @@ from sybline_operator.resource.pod_rules import BROKER
 from sybline_operator.resource.spec import ClusterSpec
 
 AdminFactory = Callable[[Sequence[str], Credentials], BrokerAdmin | None]
-_SLOW_REASONS: Final = {"ContainerCreating", "PodInitializing", ""}  # normal reasons during a start
 GATE_CLOSED: Final = "ReadinessGatesNotReady"  # The kubelet's reason for a closed readiness gate.
-_NO_IMAGE: Final = {"ErrImagePull", "ImagePullBackOff"}  # Kubernetes alternates between them
 # The message of the API server if only a quota on the number of StatefulSets rejects one more.
 _QUOTA: Final = re.compile(
     r"exceeded quota: .*used: count/statefulsets\.apps=(?P<used>\d+), limited: count/statefulsets\.apps=(?P<limit>\d+)"
@@ -88,6 +87,8 @@ def observe(
             is_old = not is_claim_metadata_current(found.claim_metadata, spec.common_metadata)
             if is_old or is_more(storage_size, found.storage_size):
                 found = replace(found, has_old_claim_metadata=is_old, refused=_dry_run_recreation(api, workload))
+        if found is not None and len(pods) < found.replicas:
+            found = replace(found, create_error=_create_error(api, namespace, found.uid))
         service = _client_service(api, names)
         seen = Observed(names, found, pods)
         seen = replace(
@@ -174,6 +175,19 @@ def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
     return ""
 
 
+def _create_error(api: KubernetesApi, namespace: str, workload_uid: str) -> str:
+    """Return why the StatefulSet last failed to create a pod or claim, or "". Only its events have the reason."""
+    fields = {"involvedObject.uid": workload_uid, "reason": "FailedCreate"}
+    try:
+        events = api.list("v1", "Event", namespace, {}, fields=fields)
+    except ApiError as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        return ""  # The operator still has the RBAC rules of an earlier version.
+    last = max(events, key=lambda each: (each.get("lastTimestamp") or "", each["metadata"]["name"]), default={})
+    return str(last.get("message", "")).rpartition("failed error: ")[2]
+
+
 def _settings_file(api: KubernetesApi, names: Names) -> str:
     found = api.get("v1", "ConfigMap", names.namespace, names.config_map)
     return "" if found is None else str(found.get("data", {}).get(CONFIG_KEY, ""))
@@ -206,7 +220,8 @@ def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[PodSeen, ...]:
 def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
     """Convert a pod of the StatefulSet from JSON."""
     status = pod.get("status", {})
-    container: Json = next((found for found in status.get("containerStatuses", ()) if found["name"] == BROKER), {})
+    container = container_status(pod, BROKER)
+    declared: Json = next((each for each in pod["spec"].get("containers", ()) if each["name"] == BROKER), {})
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     readiness = conditions.get("Ready", {})
     node, is_ready = pod["spec"].get("nodeName", ""), readiness.get("status") == "True"
@@ -216,7 +231,7 @@ def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
     is_gated = readiness.get("reason") == GATE_CLOSED
     are_containers_ready = conditions.get("ContainersReady", {}).get("status") == "True"
     is_lost = not is_ready and are_containers_ready and not is_gated
-    unready_s, trouble = _unready_s(pod, now), _trouble(status, container) or _sidecar_trouble(status)
+    unready_s, trouble = _unready_s(pod, now), pod_trouble(pod, BROKER)
     if NO_DISK_YET in trouble and unready_s < limits.DISK_S:
         trouble = ""
     if is_lost:
@@ -234,6 +249,8 @@ def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
         running="running" in container.get("state", {}),
         template=pod["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION, ""),
         trouble=trouble,
+        memory_limit=str(declared.get("resources", {}).get("limits", {}).get("memory", "")),
+        oom_killed_at=oom_killed_at(container, now),
         is_lost=is_lost,
         is_gated=is_gated,
         made_of=pod["metadata"].get("annotations", {}).get(MADE_OF_ANNOTATION, ""),
@@ -262,49 +279,6 @@ def _unchanged_s(status: Json, now: str) -> float:
     ]
     moments = [state[key] for state in states for key in ("startedAt", "finishedAt") if state.get(key)]
     return min((seconds_between(moment, now) for moment in moments), default=math.inf)
-
-
-def _trouble(status: Json, container: Json) -> str:
-    """Return the scheduler's or kubelet's reason why a pod is not running, or "" if none is known."""
-    for condition in status.get("conditions", ()):
-        if condition["type"] == "PodScheduled" and condition.get("reason") == "Unschedulable":
-            return str(condition.get("message") or condition["reason"])
-    state = container.get("state", {})
-    waiting = state.get("waiting", {})
-    reason = waiting.get("reason", "")
-    # Omit text that changes with every attempt, so that the status is stable.
-    if reason in _NO_IMAGE:
-        return f"ImagePullBackOff: {container.get('image', '')}"
-    if reason == "CrashLoopBackOff":
-        code = (container.get("lastState", {}).get("terminated") or {}).get("exitCode")
-        return f"CrashLoopBackOff: exited with status {code}"
-    if reason not in _SLOW_REASONS:
-        return f"{reason}: {waiting.get('message', '')}".rstrip(": ")
-    ended = state.get("terminated", {})
-    if ended and ended.get("exitCode"):
-        return f"exited with status {ended['exitCode']}"
-    if "running" in state and not container.get("ready"):
-        return _recent_crash(container.get("lastState", {}).get("terminated") or {})
-    return ""
-
-
-def _sidecar_trouble(status: Json) -> str:
-    """Return the problem of a sidecar, which keeps the pod unready."""
-    for container in status.get("containerStatuses", ()):
-        trouble = _trouble({}, container) if container["name"] != BROKER else ""
-        if trouble:
-            return f"{container['name']}: {trouble}"
-    return ""
-
-
-def _recent_crash(ended: Json) -> str:
-    """Report a running container whose previous run failed quickly, because it may be in a crash loop."""
-    if not ended.get("exitCode") or not ended.get("startedAt"):
-        return ""
-    lived = datetime.fromisoformat(ended["finishedAt"]) - datetime.fromisoformat(ended["startedAt"])
-    if lived.total_seconds() > limits.SHORT_LIFE_S:
-        return ""
-    return f"exited soon after its start with status {ended['exitCode']}, and was started again"
 
 
 def _targets(pods: tuple[PodSeen, ...]) -> list[str]:

@@ -30,4 +30,6 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Condition:
         missing = "there is no CRD podmonitors.monitoring.coreos.com"
         why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)
         return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
-    return Condition(CONDITION, True, "PodMonitorApplied")
+    return Condition(
+        CONDITION, True, "PodMonitorApplied", "the PodMonitor exists; Prometheus must select it by its labels"
+    )

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import is_more
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import FIELD_MANAGER, GROUP, KIND, VERSION, Names
 from sybline_operator.resource.metadata import Metadata
@@ -44,10 +45,26 @@ class Wanted:
     default_image: str
     operator_namespace: str = ""  # Empty if the operator runs outside Kubernetes.
     definitions: str = ""  # Digest of the file that spec.definitions names; empty if there is none.
+    container_limits: tuple[Json, ...] = ()  # The namespace's LimitRange items for containers.
+
+    def default_resources(self, requests: Mapping[str, str]) -> Json:
+        """Return resources with those of the default requests that the namespace allows; it supplies the others."""
+        allowed = {
+            name: amount
+            for name, amount in requests.items()
+            if all(_allows(item, name, amount) for item in self.container_limits)
+        }
+        return {"requests": allowed} if allowed else {}
 
     @property
     def image(self) -> str:
         return self.spec.image or self.default_image
+
+
+def _allows(item: Json, name: str, request: str) -> bool:
+    """Return whether a LimitRange item admits a request in a container that has the default limit."""
+    least, limit = item.get("min", {}).get(name, 0), item.get("default", {}).get(name, request)
+    return not (is_more(least, request) or is_more(request, limit) or name in item.get("maxLimitRequestRatio", {}))
 
 
 def metadata(

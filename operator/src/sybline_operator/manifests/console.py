@@ -11,7 +11,15 @@ DEPLOYMENT: Final = ("apps/v1", "Deployment")
 SERVICE: Final = ("v1", "Service")
 INGRESS: Final = ("networking.k8s.io/v1", "Ingress")
 PORT: Final = 8080
-_DEFAULT_RESOURCES: Final[Json] = {"requests": {"cpu": "20m", "memory": "64Mi"}}
+COMPONENT: Final = "console"
+_DEFAULT_REQUESTS: Final = {"cpu": "20m", "memory": "64Mi"}
+# The startup probe waits until the console listens. A failing readiness probe would record Warnings at every start.
+_LISTENS: Final = f"""
+import socket, time
+while socket.socket().connect_ex(("127.0.0.1", {PORT})):
+    time.sleep(0.2)
+"""
+_STARTUP_PROBE: Final = {"exec": {"command": ["python3", "-c", _LISTENS]}, "periodSeconds": 2, "timeoutSeconds": 120}
 _MOUNTED: Final = "/etc/sybline"  # each volume under its name
 
 
@@ -26,7 +34,7 @@ def deployment(wanted: Wanted) -> Json:
             "replicas": 1,
             "selector": {"matchLabels": names.console_selector},
             "template": {
-                "metadata": pod_metadata(wanted, "console"),
+                "metadata": pod_metadata(wanted, COMPONENT),
                 "spec": {
                     "automountServiceAccountToken": False,
                     "enableServiceLinks": False,
@@ -50,7 +58,7 @@ def _container(wanted: Wanted) -> Json:
     if spec.console.secret_name:
         certificates += ["--cert", f"{_MOUNTED}/proof/tls.crt", "--key", f"{_MOUNTED}/proof/tls.key"]
     return {
-        "name": "console",
+        "name": COMPONENT,
         "image": wanted.image,
         "imagePullPolicy": spec.image_pull_policy,
         "args": [
@@ -61,7 +69,8 @@ def _container(wanted: Wanted) -> Json:
             *(["--https"] if spec.console.ingress.https or spec.console.ingress.tls_secret_name else []),
         ],
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],
-        "resources": spec.console.resources or _DEFAULT_RESOURCES,
+        "resources": spec.console.resources or wanted.default_resources(_DEFAULT_REQUESTS),
+        "startupProbe": _STARTUP_PROBE,
         "readinessProbe": {"httpGet": {"path": "/", "port": "http"}, "timeoutSeconds": 3},
         "securityContext": RESTRICTED,
         "volumeMounts": [
@@ -89,7 +98,7 @@ def service(wanted: Wanted) -> Json:
         "metadata": metadata(wanted, wanted.names.console),
         "spec": {
             "selector": wanted.names.console_selector,
-            "ports": [{"name": "http", "port": PORT, "targetPort": "http", "protocol": "TCP"}],
+            "ports": [{"name": "http", "port": PORT, "targetPort": "http", "protocol": "TCP", "appProtocol": "http"}],
         },
     }
 

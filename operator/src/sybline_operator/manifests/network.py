@@ -40,7 +40,8 @@ def peer_service(wanted: Wanted) -> Json:
             "publishNotReadyAddresses": True,
             "selector": wanted.names.selector,
             "ports": [
-                _port("peer"),
+                # By Istio's convention, so that it does not try to detect the protocol.
+                {**_port("peer"), "name": "tcp-peer", "appProtocol": "tcp"},
                 # Without appProtocol, a mesh takes the name for the protocol, and so expects plaintext.
                 _grpc_port(wanted),
                 {**_port("http"), "appProtocol": _protocol(wanted, plain="http")},

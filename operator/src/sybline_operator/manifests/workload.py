@@ -47,7 +47,7 @@ STOP_S: Final = 37
 # For members whose spec names no resources. Without requests, they would be killed first when a node is short of
 # memory, and would get CPU last, which causes elections. A million waiting messages take 105 to 131 MiB
 # (docs/performance.md).
-DEFAULT_RESOURCES: Final[Json] = {"requests": {"cpu": "100m", "memory": "128Mi"}}
+DEFAULT_REQUESTS: Final = {"cpu": "100m", "memory": "128Mi"}
 # The startup probe's script waits until the member is ready. An HTTP probe would fail until then, and record Warnings
 # at every start. In a new cluster, a member waits until the first member's node has pulled the image. The wait is
 # bounded, because a member without a quorum must not be restarted. The placeholders are the connection and that bound.
@@ -110,7 +110,7 @@ def stateful_set(
     }
     common = wanted.spec.common_metadata
     # The owner's uid is included, because the resource may have been deleted and recreated.
-    inputs = [always, wanted.owner.uid, *filter(None, [_digest_of(common)])]
+    inputs = [always, wanted.owner.uid, *filter(None, [_digest_of(common), wanted.container_limits])]
     left = {LEFT_ANNOTATION: f"{generation}-{digest(inputs)}"}
     # The common metadata is not part of the template's hash, because running pods get it without a restart.
     about = with_user_metadata(template.get("metadata", {}), common, overridden_by=wanted.spec.pod_template)
@@ -158,7 +158,7 @@ def pod_template(wanted: Wanted) -> Json:
     del body["metadata"]["labels"][INSTANCE_LABEL]
     body["metadata"]["annotations"].setdefault(DEFAULT_CONTAINER_ANNOTATION, BROKER)
     broker = body["spec"]["containers"][0]
-    broker.setdefault("resources", DEFAULT_RESOURCES)
+    broker.setdefault("resources", wanted.default_resources(DEFAULT_REQUESTS))
     broker["ports"].append({"name": "rest", "containerPort": rest_port(wanted.spec), "protocol": "TCP"})
     broker["startupProbe"] = _startup_probe(wanted)
     movable = [extra.annotations.get(MOVABLE_ANNOTATION, ""), TMP]

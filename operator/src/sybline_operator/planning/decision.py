@@ -21,6 +21,7 @@ class Goal:
     restart_why: str = "its template changed"
     made_of: str = ""  # annotation of the template
     storage_size: str = "10Gi"  # of each disk
+    memory_limit: str = ""  # of each member; empty if the spec sets none
     may_share_nodes: bool = False  # the spec asks for no spread over nodes
     recovery: str = ""  # The value of the recover-quorum annotation.
 

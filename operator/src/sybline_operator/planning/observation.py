@@ -30,6 +30,8 @@ class PodSeen:
     template: str  # Hash of its pod template; empty if the template is not ours.
     trouble: str = ""  # The reason that Kubernetes gives if its container is not running.
     made_of: str = ""  # The made-of annotation of its template.
+    memory_limit: str = ""  # Of its container; empty if it has none.
+    oom_killed_at: str = ""  # When its container was OOMKilled, if that was recently.
     is_lost: bool = False  # Its node is unreachable, so it may still be running.
     is_gated: bool = False  # Its containers are ready, but a readiness gate is closed.
     unready_s: float = 0.0  # How long it has been unready; 0 if it is ready.
@@ -53,6 +55,7 @@ class WorkloadSeen:
     is_generation_observed: bool = True  # Its controller has observed this generation.
     storage_class: str | None = None  # The class in the claim template; None means the default class.
     claim_metadata: Json = field(default_factory=dict)  # The metadata of the claim template.
+    create_error: str = ""  # Why it last failed to create a pod; read only while pods are missing.
     has_old_claim_metadata: bool = False  # New claims would not get the current spec.commonMetadata.
     refused: str = ""  # Why it could not be recreated, if a new claim template needs that.
 

@@ -39,6 +39,9 @@ class Refusal(StrEnum):
     DISK_DELETED = "DiskDeleted"  # a disk will be deleted with its pod, and too few others have its messages
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
     CONSOLE_REFUSED = "ConsoleRefused"
+    CONSOLE_UNAVAILABLE = "ConsoleUnavailable"  # its pod is rejected, or cannot start
+    OOM_KILLED = "OOMKilled"
+    MEMORY_LIMIT_LOW = "MemoryLimitLow"
     POD_MONITOR_REFUSED = "PodMonitorRefused"  # its CRD may be missing
     PUBLISHES_REFUSED = "PublishesRefused"  # a disk or the memory of a member is almost full
     # Members reject logins, for example after a wrong Redis password.

@@ -3,11 +3,16 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.planning.losses import promised, shared_nodes, tolerance, tolerated_by_placement
 from sybline_operator.planning.observation import NO_DISK_YET, MemberSeen, Observed, PodSeen
 from sybline_operator.planning.reasons import Refusal
+
+# Words of the scheduler. It applies these filters after the one for volumes, so only to nodes that can use the disk.
+_AFTER_VOLUME_FILTER: Final = ("topology spread", "pod affinity", "anti-affinity")
+_NODE_FULL: Final = ("Insufficient", "Too many pods")
 
 
 class DegradedReason(StrEnum):
@@ -120,9 +125,11 @@ def _publishes_refused(seen: Observed) -> Iterator[Trouble]:
 
 
 def _short(seen: Observed) -> Iterator[Trouble]:
-    """Yield the members that have a resource alarm."""
+    """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
+    said = [_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
-        if status.short_of:
+        is_named = len(status.short_of) == 1 and any(text.endswith(f" {pod}") for text in said)
+        if status.short_of and not is_named:
             what = " and ".join(each.replace("_", " ") for each in status.short_of)
             yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
@@ -158,7 +165,9 @@ def _logins_refused(seen: Observed) -> Iterator[Trouble]:
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
         pods = ", ".join(sorted(pod for pod, its in reasons.items() if its == why))
-        text = f"{pods}: logins are rejected, because Redis cannot be used: {why}"
+        # If all are affected, names would only show which members happened to respond in time.
+        prefix = "" if set(reasons.values()) == {why} else f"{pods}: "
+        text = f"{prefix}logins are rejected, because Redis cannot be used: {why}"
         yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
@@ -196,8 +205,8 @@ def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
 def _missing(ordinal: int, seen: Observed) -> Trouble:
     """Return why a pod does not exist.
 
-    After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. Only the events of the
-    StatefulSet have the reason, and the operator may not read them.
+    After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. An event of the
+    StatefulSet may be older than that, so it is quoted only when the pod has been missing for long.
     """
     if seen.workload is None or seen.workload.replicas <= ordinal:
         return Trouble(DegradedReason.PODS_MISSING, "no pod")
@@ -205,6 +214,8 @@ def _missing(ordinal: int, seen: Observed) -> Trouble:
     if seen.workload.is_generation_observed and (
         not seen.bootstrapped_uid or (was_missing and seen.degraded_s >= limits.STUCK_S)
     ):
+        if error := seen.workload.create_error:
+            return Trouble(Refusal.POD_CANNOT_START, f"Kubernetes refuses to create the pod: {error}")
         text = (
             "Kubernetes refuses to create the pod, for example because of a quota or a priority class that does not "
             f"exist: the events of `kubectl describe statefulset {seen.names.stateful_set}` say why"
@@ -227,7 +238,7 @@ def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
         )
         return Trouble(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
     if not pod.node and "olume" in pod.trouble and "node affinity" in pod.trouble:
-        return Trouble(Refusal.DISK_UNREACHABLE, f"{_of_its_node(pod, seen)} ({pod.trouble})")
+        return _of_a_tied_pod(pod, seen)
     return Trouble(Refusal.POD_CANNOT_START, _of_an_unbound_claim(pod, seen) or pod.trouble)
 
 
@@ -247,7 +258,33 @@ def _of_an_unbound_claim(pod: PodSeen, seen: Observed) -> str:
     )
 
 
-def _of_its_node(pod: PodSeen, seen: Observed) -> str:
+def _of_a_tied_pod(pod: PodSeen, seen: Observed) -> Trouble:
+    """Explain an unscheduled pod whose disk only some nodes can use.
+
+    The scheduler counts the nodes by the first filter that rejects them, and does not name them. Deleting the disk is
+    mentioned only if nothing suggests that its node is running.
+    """
+    claim = seen.claims.get(seen.names.claim_of(pod.name))
+    node = claim.node if claim is not None else ""
+    there = f"its disk is on {node or 'one node'}"
+    if any(words in pod.trouble for words in _AFTER_VOLUME_FILTER):
+        text = (
+            f"{there}, where a spread constraint or an anti-affinity does not allow the pod; keep the disk, and check "
+            "that the selectors in spec.scheduling match only members"
+        )
+        return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
+    look = f"see `kubectl describe node {node}`" if node else "see `kubectl describe nodes`"
+    is_cordoned = "unschedulable" in pod.trouble
+    if not is_cordoned and any(words in pod.trouble for words in _NODE_FULL):
+        text = f"{there}, which may have no room for the pod: {look}, and keep the disk"
+        return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
+    if is_cordoned or "taint" in pod.trouble:  # A cordon is also a taint.
+        return Trouble(Refusal.DISK_UNREACHABLE, f"{_of_a_cordoned_node(pod, seen)} ({pod.trouble})")
+    text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_of_its_disk(pod, seen)}"
+    return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
+
+
+def _of_a_cordoned_node(pod: PodSeen, seen: Observed) -> str:
     """Return advice about the node with the disk of a missing pod. Usually the node was only drained."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""

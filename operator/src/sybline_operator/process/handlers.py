@@ -30,6 +30,7 @@ CHILDREN: Final = (
     ("", "v1", "pods"),
     ("", "v1", "persistentvolumeclaims"),
     ("apps", "v1", "statefulsets"),
+    ("apps", "v1", "deployments"),
     ("", "v1", "configmaps"),
     ("", "v1", "services"),
 )

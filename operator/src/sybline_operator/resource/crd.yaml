@@ -29,6 +29,7 @@ spec:
         - {name: Available, type: string, jsonPath: '.status.conditions[?(@.type=="Available")].status'}
         - {name: Leader, type: string, jsonPath: .status.leader}
         - {name: Tolerates, type: string, jsonPath: .status.tolerates.summary}
+        - {name: Observed, type: date, jsonPath: .status.observedAt}
         - {name: Status, type: string, jsonPath: .status.phase}
         - {name: Restart, type: string, jsonPath: .status.pendingRestart.cause, priority: 1}
         - {name: Certificate until, type: string, jsonPath: .status.tls.notAfter, priority: 1}
@@ -116,7 +117,8 @@ spec:
                 resources:
                   description: >-
                     Compute resources of each member. Messages are stored on disk, so little memory is needed. Defaults
-                    to requests of 100m CPU and 128Mi memory.
+                    to requests of 100m CPU and 128Mi memory, where the namespace's LimitRange allows them. A memory
+                    limit should be at least 256Mi.
                   type: object
                   properties: &resources
                     requests: &quantities
@@ -762,6 +764,7 @@ spec:
               type: object
               properties:
                 observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
+                observedAt: {type: string, format: date-time, description: "When the operator last wrote this status, which it does at least once a minute. If it is older than two minutes, no operator is running, and the status may be wrong."}
                 phase: {type: string, description: "Current state, in one sentence."}
                 nextStep: {type: string, description: "The step in progress, or what the operator is waiting for. Empty when the cluster is up to date."}
                 image: {type: string, description: The broker's image that pods are created with.}
@@ -868,8 +871,8 @@ spec:
                 conditions:
                   description: >-
                     The conditions are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid,
-                    Monitored, Console, Paused, and Ready, which summarises the others. Available is True when the
-                    cluster serves clients, which a new cluster does once a majority of its members vote.
+                    Monitored, Console, MemorySufficient, Paused, and Ready, which summarises the members. Available
+                    is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]

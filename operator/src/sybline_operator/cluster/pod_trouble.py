@@ -1,0 +1,73 @@
+"""Explains from a pod's status why it does not run. Pure.
+
+Text that changes with every attempt is omitted, so that the status that quotes it is stable.
+"""
+
+from typing import Final
+
+from sybline_operator import limits
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import seconds_between
+
+_SLOW_REASONS: Final = {"ContainerCreating", "PodInitializing", ""}  # normal reasons during a start
+_NO_IMAGE: Final = {"ErrImagePull", "ImagePullBackOff"}  # Kubernetes alternates between them
+_OOM_KILLED: Final = "OOMKilled"
+
+
+def container_status(pod: Json, name: str) -> Json:
+    """Return the status of a pod's container, or {} if it has none yet."""
+    return next((each for each in pod.get("status", {}).get("containerStatuses", ()) if each["name"] == name), {})
+
+
+def pod_trouble(pod: Json, main: str) -> str:
+    """Return the scheduler's or kubelet's reason why a pod is not running, or "" if none is known.
+
+    `main` is the name of the main container. The problem of any other container is prefixed with its name.
+    """
+    status = pod.get("status", {})
+    for condition in status.get("conditions", ()):
+        if condition["type"] == "PodScheduled" and condition.get("reason") == "Unschedulable":
+            return str(condition.get("message") or condition["reason"])
+    if trouble := _container_trouble(container_status(pod, main)):
+        return trouble
+    for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+        if trouble := _container_trouble(container):
+            return f"{container['name']}: {trouble}"
+    return ""
+
+
+def oom_killed_at(container: Json, now: str) -> str:
+    """Return when a container was killed for lack of memory, or "" if its last exit was different or long ago."""
+    ended = container.get("state", {}).get("terminated") or container.get("lastState", {}).get("terminated") or {}
+    at = str(ended.get("finishedAt") or "") if ended.get("reason") == _OOM_KILLED else ""
+    return at if at and seconds_between(at, now) < limits.OOM_REPORTED_S else ""
+
+
+def _container_trouble(container: Json) -> str:
+    state, last = container.get("state", {}), container.get("lastState", {}).get("terminated") or {}
+    waiting = state.get("waiting", {})
+    reason = waiting.get("reason", "")
+    if reason in _NO_IMAGE:
+        return f"ImagePullBackOff: {container.get('image', '')}"
+    if reason == "CrashLoopBackOff":
+        return f"CrashLoopBackOff: {_exit(last)}"
+    if reason not in _SLOW_REASONS:
+        return f"{reason}: {waiting.get('message', '')}".rstrip(": ")
+    if state.get("terminated", {}).get("exitCode"):
+        return _exit(state["terminated"])
+    if "running" in state and not container.get("ready") and _failed_quickly(last):
+        return f"{_exit(last, when=' soon after its start')}, and was started again"
+    return ""
+
+
+def _exit(ended: Json, *, when: str = "") -> str:
+    if ended.get("reason") == _OOM_KILLED:
+        return f"{_OOM_KILLED} (out of memory){when}"
+    return f"exited{when} with status {ended.get('exitCode')}"
+
+
+def _failed_quickly(ended: Json) -> bool:
+    """Return whether a container's previous run failed so quickly that it may be in a crash loop."""
+    if not ended.get("exitCode") or not ended.get("startedAt"):
+        return False
+    return seconds_between(ended["startedAt"], ended["finishedAt"]) <= limits.SHORT_LIFE_S
