@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base clean
+.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -47,7 +47,7 @@ test: lint proto-check  ## lint, types and the quick tests: under 3 minutes on 2
 
 quick: sync
 	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" tests/integration/test_smoke.py tests/test_*.py \
-	  tests/broker tests/operator tests/simulation
+	  tests/broker tests/operator tests/simulation tests/release/test_inputs.py
 
 test-all: lint imports proto-check  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
 	@$(MAKE) --no-print-directory -j2 integration clockless
@@ -197,6 +197,23 @@ operator-image:  ## build the operator's image (needs a Docker engine); TAG=… 
 
 base:  # the pinned base under the tag that the Dockerfiles name, for builds that pass none
 	docker pull -q $(BASE) && docker tag $(BASE) python:3.12-slim
+
+DIST ?= dist
+release: sync  ## push images and charts to REGISTRY=HOST[:PORT][/PATH], and write the other files into dist/
+	$(BIN)/python -m release --registry '$(REGISTRY)' --base '$(BASE)' --output '$(DIST)'
+
+release-sign:  ## sign what `make release` made, with Cosign; keyless unless COSIGN_OPTIONS=--key=FILE
+	xargs cosign sign --yes --recursive $(COSIGN_OPTIONS) <'$(DIST)/references.txt'
+	cosign sign-blob --yes $(COSIGN_OPTIONS) --bundle '$(DIST)/SHA256SUMS.sigstore.json' '$(DIST)/SHA256SUMS'
+
+workflows:  ## check the GitHub workflows (needs actionlint)
+	actionlint .github/workflows/*
+
+test-containers: sync  ## compose.yaml and `docker run`, with the image of `make image` (needs Docker with Compose)
+	TAG=$(TAG) $(BIN)/pytest tests/release/test_containers.py
+
+test-release: sync  ## a whole release in a registry on loopback (needs what `release` does, Cosign and docker-registry)
+	$(BIN)/pytest tests/release/test_release.py
 
 clean:  ## remove what the targets made, data of `make run` included
 	rm -rf .venv .venv-tools dev_data build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

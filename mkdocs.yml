@@ -45,6 +45,7 @@ nav:
   - Guide:
       - index.md
       - getting-started.md
+      - docker.md
       - queues.md
       - publishing.md
       - consuming.md
@@ -109,6 +110,7 @@ nav:
       - internals/testing.md
       - internals/mutations.md
       - internals/how-to-add.md
+      - internals/releasing.md
       - Decisions: adr/0000-how-we-decide.md
   - Releases:
       - releases/0.3.0.md

@@ -2,31 +2,34 @@
 # `make image` and `make operator-image` pass the base by its digest. The default is its tag, because an engine without a
 # registry, such as the one of the end-to-end tests, has the base under that name only.
 ARG BASE=python:3.12-slim
-FROM ${BASE} AS build
-RUN python -m venv /opt/sybline
+# Only this stage runs commands, and on the builder's own processor, so a build for another one needs no emulator.
+FROM --platform=${BUILDPLATFORM:-linux} ${BASE} AS build
 WORKDIR /src
-COPY requirements/broker.txt requirements/build.txt requirements/
+COPY requirements/build.txt requirements/
 RUN python -m venv /opt/build && /opt/build/bin/pip install --no-cache-dir --disable-pip-version-check \
       --require-hashes -r requirements/build.txt
+COPY requirements/broker.txt release/pip-target.sh requirements/
+ARG TARGETARCH
 # pysyncobj exists only as source. Without isolation it is built with the hashed tools; pip would fetch others for it.
-RUN /opt/build/bin/pip wheel --no-cache-dir --disable-pip-version-check --require-hashes --no-deps --no-build-isolation \
-      -r requirements/broker.txt -w /wheels \
- && /opt/sybline/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-index /wheels/*.whl
+RUN python -m venv /opt/sybline && target=$(sh requirements/pip-target.sh /opt/sybline) \
+ && /opt/build/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --no-deps $target \
+      --no-build-isolation --only-binary :all: --no-binary pysyncobj -r requirements/broker.txt
 COPY pyproject.toml README.md LICENSE ./
 COPY broker broker
 COPY operator operator
 RUN /opt/build/bin/python -m hatchling build -t wheel -d /dist \
  && /opt/sybline/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-index /dist/*.whl \
- && /opt/sybline/bin/python -m compileall -q /opt/sybline/lib
+ && /opt/sybline/bin/python -m compileall -q /opt/sybline/lib \
+ && mkdir -p /volumes/data /volumes/node_data
 
 FROM ${BASE}
 LABEL org.opencontainers.image.title="sybline" org.opencontainers.image.licenses="Apache-2.0"
 # A virtual environment cannot be moved: the same path in both stages.
 COPY --from=build /opt/sybline /opt/sybline
-# /node_data is where settings of earlier versions mount their volume. A new volume gets the owner of the directory.
-RUN mkdir -p /data /node_data && chown 10001:10001 /data /node_data
+# /data, and /node_data, where settings of earlier versions mount their volume. A new volume gets the directory's owner.
+COPY --from=build --chown=10001:10001 /volumes/ /
 USER 10001:10001
-# Only a default: any directory that the user names, in a file or by whichever variable, outweighs it.
+# Only a default: any directory that the user names, in a file or by whichever variable, overrides it.
 ENV SYBLINE_DEFAULT__MEMBER__DATA_DIR=/data PYTHONUNBUFFERED=1 PATH=/opt/sybline/bin:$PATH
 VOLUME /data
 EXPOSE 2221 7878 7879 1111

@@ -32,6 +32,8 @@ _VERSIONED: Final = (
     "README.md",
     "charts/*/Chart.yaml",
     "charts/*/values.yaml",
+    "compose.yaml",
+    "docs/docker.md",
     "docs/**/install.md",
     "examples/*.yaml",
 )

@@ -2,15 +2,18 @@
 # `make image` and `make operator-image` pass the base by its digest. The default is its tag, because an engine without a
 # registry, such as the one of the end-to-end tests, has the base under that name only.
 ARG BASE=python:3.12-slim
-FROM ${BASE} AS build
-RUN python -m venv /opt/sybline
+# Only this stage runs commands, and on the builder's own processor, so a build for another one needs no emulator.
+FROM --platform=${BUILDPLATFORM:-linux} ${BASE} AS build
 WORKDIR /src
-COPY requirements/operator.txt requirements/build.txt requirements/
-# Only wheels: to build a package from source, pip would fetch tools that no hash names.
-RUN /opt/sybline/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --only-binary :all: \
-      -r requirements/operator.txt
+COPY requirements/build.txt requirements/
 RUN python -m venv /opt/build && /opt/build/bin/pip install --no-cache-dir --disable-pip-version-check \
       --require-hashes -r requirements/build.txt
+COPY requirements/operator.txt release/pip-target.sh requirements/
+ARG TARGETARCH
+# Only wheels: to build a package from source, pip would fetch tools that no hash names.
+RUN python -m venv /opt/sybline && target=$(sh requirements/pip-target.sh /opt/sybline) \
+ && /opt/build/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --no-deps $target \
+      --only-binary :all: -r requirements/operator.txt
 COPY pyproject.toml README.md LICENSE ./
 COPY broker broker
 COPY operator operator

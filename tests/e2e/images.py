@@ -15,6 +15,7 @@ CONTEXT: Final = (
     "README.md",
     "LICENSE",
     "requirements/*.txt",
+    "release/pip-target.sh",
     "broker/src/**/*",
     "operator/src/**/*",
 )  # as .dockerignore has it

@@ -1,6 +1,7 @@
 """The README's five commands, run as they are written there: `python -m tests.e2e.readme`, with KUBECONFIG set.
 
-Then operator/install.yaml installs the operator instead of Helm, and is removed again, by the commands at its top.
+The commands below them must open the console. Then operator/install.yaml installs the operator instead of Helm, and is
+removed again, by the commands at its top.
 
 Only the commands that build the images and load them into kind are left out, because tests/e2e/cluster.py has done so
 under the same names. The commands run in a separate namespace, which is the current one of the kubeconfig.
@@ -10,6 +11,8 @@ import json
 import os
 import re
 import secrets
+import socket
+import subprocess
 import sys
 import tempfile
 import traceback
@@ -26,6 +29,8 @@ from tests.e2e.installation import CRD, LABEL, RELEASE, create_namespace, delete
 from tests.e2e.kube import Failed, Json, Kube, run, wait_for
 from tests.e2e.life import CLUSTER, SETTLED_S, is_at_rest
 from tests.e2e.rights import TOO_MUCH, problems
+from tests.support.console_login import log_in_to_console
+from tests.support.ports import free_port
 
 HEADING: Final = "five commands"
 DONE_HERE: Final = re.compile(r"^(make (image|operator-image)\b|docker build|kind (create|load) )")
@@ -34,12 +39,12 @@ COMMAND_S: Final = 420.0
 MESSAGES: Final = ["one", "two", "three"]  # what examples/client.yaml publishes
 
 
-def commands(readme: str) -> list[str]:
-    """Return the commands of the block below the heading."""
+def commands(readme: str, block: int = 0) -> list[str]:
+    """Return the commands of a block below the heading."""
     section = readme.partition(HEADING)[2].partition("\n## ")[0]
-    block = re.search(r"```sh\n(.*?)```", section, re.DOTALL)
-    assert block, "the README has no block of commands where it promises five"
-    lines = block[1].replace("\\\n", " ").splitlines()
+    blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    assert block < len(blocks), "the README lacks a block of commands where it promises five"
+    lines = blocks[block].replace("\\\n", " ").splitlines()
     return [line for line in lines if line.strip() and not line.startswith("#")]
 
 
@@ -47,6 +52,28 @@ def play(kubeconfig: str) -> str:
     """Run the commands and return the output of the last one."""
     found = commands((ROOT / "README.md").read_text())
     assert len(found) == 5, found
+    return _type_in(found, kubeconfig)
+
+
+def open_console(kubeconfig: str) -> None:
+    """Run the commands for the console, on a free port, and log in with the password that they print."""
+    *setup, forward = commands((ROOT / "README.md").read_text(), block=1)
+    password, port = _type_in(setup, kubeconfig, shows_output=False).strip(), free_port()
+    command = ["env", f"KUBECONFIG={kubeconfig}", *forward.replace("8080:", f"{port}:").split()]
+    with subprocess.Popen(command) as forwarding:
+        try:
+            wait_for("the forwarded port", lambda: _listens(port), deadline_s=COMMAND_S)
+            log_in_to_console(port, password)
+        finally:
+            forwarding.kill()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def _type_in(found: Iterable[str], kubeconfig: str, *, shows_output: bool = True) -> str:
     printed = ""
     for command in found:
         if DONE_HERE.match(command):
@@ -55,7 +82,8 @@ def play(kubeconfig: str) -> str:
         print(f"$ {command}", flush=True)
         shell = ["bash", "-euo", "pipefail", "-c", f"cd {ROOT} && {command}"]
         printed = run(["env", f"KUBECONFIG={kubeconfig}", *shell], deadline_s=COMMAND_S)
-        print(printed, flush=True)
+        if shows_output:
+            print(printed, flush=True)
     return printed
 
 
@@ -93,7 +121,9 @@ def main() -> int:
     create_namespace(here)
     try:
         with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, _nothing_forbidden(operator.namespace):
-            printed = play(_kubeconfig(Path(directory), here.namespace))
+            kubeconfig = _kubeconfig(Path(directory), here.namespace)
+            printed = play(kubeconfig)
+            open_console(kubeconfig)
         assert printed.splitlines()[-3:] == MESSAGES, printed
         replace_helm(operator, here)
     except (Failed, AssertionError):

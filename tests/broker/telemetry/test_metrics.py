@@ -340,6 +340,13 @@ def test_a_queue_is_shown_in_all_its_states(metrics: Metrics) -> None:
     assert {name: values[name] for name in expected} == expected
 
 
+def test_the_backlog_is_the_ready_and_unacked_messages_and_0_for_an_empty_queue(metrics: Metrics) -> None:
+    metrics.watch(Member(Machine(queue("q", ready=1, leased=2, delayed=4, parked=8), queue("empty"))))
+    values = page(metrics)
+    assert values['sybline_queue_backlog{queue="q"}'] == 3
+    assert values['sybline_queue_backlog{queue="empty"}'] == 0
+
+
 def test_messages_age_while_nothing_is_applied(metrics: Metrics) -> None:
     name = 'sybline_queue_oldest_message_age_seconds{queue="q"}'
     member = Member(Machine(queue("q", ready=1, oldest_ms=NOW_MS - 1_000)))

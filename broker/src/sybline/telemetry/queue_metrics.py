@@ -39,6 +39,10 @@ _FILL: Final = Family(
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
 _NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
+    (
+        Family("sybline_queue_backlog", "gauge", "Ready plus unacked messages: the number to scale consumers by."),
+        lambda q: q.ready + q.leased,
+    ),
     (Family("sybline_queue_bytes", "gauge", "Total size of the message bodies in the queue."), lambda q: q.bytes),
     (
         Family("sybline_queue_consumers", "gauge", "Sessions that consumed from the queue recently."),

@@ -24,6 +24,7 @@ from sybline.config.settings import KEYS
 from sybline.util.text import trim
 
 HOST = "127.0.0.1"
+ALL_INTERFACES = "0.0.0.0"  # noqa: S104 - only with --all-interfaces
 HOSTS = (HOST, "localhost")  # in certificates
 CLUSTER_ID = "sybline-dev"
 CERTIFICATE_DAYS = 365
@@ -47,6 +48,12 @@ class DevOptions:
     with_tls: bool = False
     console_port: int = 0  # if it is in use, any free one
     rest_port: int | None = None
+    on_all_interfaces: bool = False
+
+    @property
+    def listen_host(self) -> str:
+        """Return the address that members listen on. They always reach each other over loopback."""
+        return ALL_INTERFACES if self.on_all_interfaces else HOST
 
     def ports(self, member: int) -> Mapping[str, int]:
         """Return the ports of a member by setting. The next member has the next ports."""
@@ -98,7 +105,7 @@ def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> M
             if other != member
         ),
         "member.data_dir": str(options.directory / f"member-{member}"),
-        "listen.host": HOST,
+        "listen.host": options.listen_host,
         **{key: str(port) for key, port in ports.items()},
         "peer.secret_file": str(_secret_path(options)),
         "admin.username": ADMIN,
@@ -235,25 +242,25 @@ def _check_ports(options: DevOptions) -> None:
     for member in range(1, options.members + 1):
         for key, port in options.ports(member).items():
             option = f"--{key.removeprefix('listen.').replace('_', '-')}"
-            problems += _check_port(port, f"{option} of member {member}", owners)
+            problems += _check_port(options.listen_host, port, f"{option} of member {member}", owners)
     if problems:
         raise DevError("\n".join(problems))
 
 
-def _check_port(port: int, owner: str, owners: dict[int, str]) -> Iterator[str]:
+def _check_port(host: str, port: int, owner: str, owners: dict[int, str]) -> Iterator[str]:
     if not 1 <= port <= 65_535:
         yield f"port {port} ({owner}) does not exist"
     elif owners.setdefault(port, owner) != owner:
         yield f"port {port} is wanted twice: {owners[port]}, {owner}"
-    elif reason := _why_not_free(port):
+    elif reason := _why_not_free(host, port):
         yield f"port {port} ({owner}) {reason}"
 
 
-def _why_not_free(port: int) -> str:
+def _why_not_free(host: str, port: int) -> str:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            probe.bind((HOST, port))
+            probe.bind((host, port))
         except OSError as error:
             in_use = error.errno == errno.EADDRINUSE
             return "is in use" if in_use else f"cannot be used: {error.strerror}"

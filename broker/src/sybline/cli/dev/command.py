@@ -16,6 +16,7 @@ examples:
   sybline dev --demo                               run a failover demo first
   sybline dev --tls                                with certificates from its own CA, in DIR/tls
   sybline dev --members 1 --grpc-port 3221
+  sybline dev --all-interfaces                     in a container, whose ports are published
   sybline dev --output json --password-file pw     for scripts: one line on standard output
 
 Ctrl-C shuts all members down, and a second Ctrl-C kills them. The data is kept for the next run.
@@ -69,6 +70,11 @@ def add_to(commands: Any) -> None:
         help="file with the administrator's password; a new cluster generates it if it is missing (default: "
         "DIR/admin-password)",
     )
+    parser.add_argument(
+        "--all-interfaces",
+        action="store_true",
+        help="listen on all IPv4 addresses instead of loopback, as a container must",
+    )
     parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
     parser.add_argument("--output", choices=("text", "json"), default="text", help="output format (default: text)")
     parser.add_argument("--restart", action="store_true", help="restart members that crash")
@@ -92,5 +98,6 @@ def run(arguments: argparse.Namespace) -> int:
         with_tls=arguments.tls,
         console_port=arguments.console_port,
         rest_port=arguments.rest_port,
+        on_all_interfaces=arguments.all_interfaces,
     )
     return run_cluster(options, as_json=arguments.output == "json", restart=arguments.restart, with_demo=arguments.demo)

@@ -12,7 +12,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sybline.cli.dev.cluster import ADMIN, DevError, DevOptions, plan_cluster, warn_of_login
+from sybline.cli.dev.cluster import ADMIN, ALL_INTERFACES, DevError, DevOptions, plan_cluster, warn_of_login
 from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
 from sybline.cli.dev.processes import Fleet, MemberEnded
 from sybline.cli.runner import INTERRUPTED_STATUS
@@ -64,6 +64,7 @@ class _Run:
     def __init__(self, fleet: Fleet, options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> None:
         self._fleet = fleet
         self._password_file = options.password_file
+        self._console_host = options.listen_host if options.on_all_interfaces else _HOST
         self._console_port = options.console_port
         self._as_json = as_json
         self._restart = restart
@@ -113,7 +114,7 @@ class _Run:
             _print_error(f"{error.filename}: {error.strerror}" if error.filename else str(error))
             return 1
         addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
-        async with serving_console(addresses, self._ca_path(), self._console_port) as console:
+        async with serving_console(addresses, self._ca_path(), self._console_host, self._console_port) as console:
             print(self._as_json_line(console) if self._as_json else self._as_text(console), flush=True)
             await self._fleet.wait_none_left()
         _print_error("no member is left")
@@ -191,25 +192,25 @@ _TAKEN = (errno.EADDRINUSE, errno.EACCES)
 
 
 @contextlib.asynccontextmanager
-async def serving_console(addresses: Sequence[str], ca: Path | None, port: int) -> AsyncIterator[str]:
+async def serving_console(addresses: Sequence[str], ca: Path | None, host: str, port: int) -> AsyncIterator[str]:
     """Serve the console for the time of a block, and yield its address. If the port is in use, take any free one."""
     access = Access(tuple(addresses), "", "", tls=None if ca is None else load_certificates(ca, None))
     try:
-        serving, url = await _begin(access, port)
+        serving, url = await _begin(access, host, port)
     except OSError as error:
         if error.errno not in _TAKEN:
             raise
-        serving, url = await _begin(access, 0)
+        serving, url = await _begin(access, host, 0)
     try:
-        yield url
+        yield url.replace(ALL_INTERFACES, _HOST)
     finally:
         serving.cancel()
         await asyncio.wait({serving})
 
 
-async def _begin(access: Access, port: int) -> tuple[asyncio.Task[None], str]:
+async def _begin(access: Access, host: str, port: int) -> tuple[asyncio.Task[None], str]:
     url = asyncio.get_running_loop().create_future()
-    serving = asyncio.create_task(serve(access, f"{_HOST}:{port}", is_secure=False, say=url.set_result))
+    serving = asyncio.create_task(serve(access, f"{host}:{port}", is_secure=False, say=url.set_result))
     await asyncio.wait({serving, url}, return_when=asyncio.FIRST_COMPLETED)
     if serving.done():
         serving.result()

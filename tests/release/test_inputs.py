@@ -1,0 +1,59 @@
+"""A release rejects wrong input before it builds anything, and its manifests name the pushed images."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from release import files
+from release.registry import Registry
+from release.tools import ROOT, ReleaseError
+
+
+@pytest.mark.parametrize("address", ["registry.example", "registry.example/a/b-c", "localhost", "builder:5000/team"])
+def test_a_registry_is_a_host_with_an_optional_port_and_path(address: str) -> None:
+    assert Registry(address).repository("sybline") == f"{address}/sybline"
+
+
+@pytest.mark.parametrize(
+    "address", ["", "team", "team/sybline", "oci://registry.example", "registry.example/", "registry.example/Team"]
+)
+def test_anything_else_is_rejected_with_the_expected_form(address: str) -> None:
+    with pytest.raises(ReleaseError, match=r"must be HOST\[:PORT\]\[/PATH\]"):
+        Registry(address)
+
+
+def fail_to_release(output: Path) -> str:
+    """Run the command without any tool in PATH, and return its error."""
+    command = [sys.executable, "-m", "release", "--registry=localhost", "--base=none", f"--output={output}"]
+    ran = subprocess.run(command, cwd=ROOT, env={"PATH": str(output)}, capture_output=True, text=True, timeout=120)
+    assert ran.returncode == 1
+    return ran.stderr
+
+
+@pytest.mark.slow
+def test_all_missing_tools_are_named_at_once(tmp_path: Path) -> None:
+    error = fail_to_release(tmp_path / "dist")
+    assert all(tool in error for tool in ("Docker engine", "buildx", "Helm", "Syft")), error
+    assert not (tmp_path / "dist").exists()
+
+
+@pytest.mark.slow
+def test_an_existing_output_directory_is_neither_reused_nor_deleted(tmp_path: Path) -> None:
+    (tmp_path / "old.whl").touch()
+    assert f"{tmp_path} exists" in fail_to_release(tmp_path)
+    assert (tmp_path / "old.whl").exists()
+
+
+def test_the_manifests_name_only_the_pushed_images(tmp_path: Path) -> None:
+    images = {name: f"registry.example/{name}:9@sha256:{'0' * 64}" for name in ("sybline", "sybline-operator")}
+    files.write_manifests(images, tmp_path)
+    objects = yaml.load_all((tmp_path / "install.yaml").read_text(), yaml.CSafeLoader)
+    (deployment,) = (each for each in objects if each and each["kind"] == "Deployment")
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    assert container["image"] == images["sybline-operator"]
+    assert {"name": "SYBLINE_OPERATOR_BROKER_IMAGE", "value": images["sybline"]} in container["env"]
+    services = yaml.safe_load((tmp_path / "compose.yaml").read_text())["services"]
+    assert {service["image"] for service in services.values()} == {images["sybline"]}
