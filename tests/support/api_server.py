@@ -133,6 +133,10 @@ class Api:
         """Return where it listens."""
         return f"127.0.0.1:{self.server.port}"
 
+    def waiting(self, queue: str) -> int:
+        """Return how many consumers wait for messages of a queue."""
+        return self.server._gate.multiplexer.scheduler.count_takers(queue)
+
     async def start(self) -> None:
         """Listen, with the first administrator in place."""
         password = await self.hasher.hash(ADMIN_PASSWORD, deadline_s=HANG_S)

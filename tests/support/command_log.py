@@ -26,6 +26,7 @@ from sybline.state_machine.commands import (
     ChooseSettings,
     CloseSession,
     ConfigureQueue,
+    ConsumerBatch,
     CreateRole,
     CreateUser,
     DeclareQueue,
@@ -36,6 +37,7 @@ from sybline.state_machine.commands import (
     Discard,
     EndSessions,
     Enqueue,
+    EnqueueBatch,
     EnqueueFrame,
     Nack,
     OpenSession,
@@ -46,6 +48,7 @@ from sybline.state_machine.commands import (
     Redrive,
     ReleaseUser,
     Renew,
+    RenewAll,
     RenewPasswordHash,
     RenewSession,
     ReplaceRole,
@@ -69,6 +72,7 @@ KEYS = ("k1", "k2", "k3")
 ROLES = ("ADMIN", "PRODUCER", "CONSUMER", "narrow")
 LEASE_MS = 20_000
 DEARER = replace(PASSWORD, cost_p=3)
+PROCESS = b"process1"
 PREAMBLE = 8  # commands that make people; none of them is a repeat
 
 
@@ -89,6 +93,8 @@ class CommandLog:
             (self._publish_frame, 3),
             (self._checkout, 8),
             (self._answer, 8),
+            (self._publish_batch, 3),
+            (self._consumer_batch, 5),
             (self._declare, 3),
             (self._administer_queue, 2),
             (self._administer_people, 2),
@@ -166,6 +172,9 @@ class CommandLog:
         assert isinstance(published, Enqueue)
         if self._machine.version < EnqueueFrame.since:
             return published
+        return self._number(published)
+
+    def _number(self, published: Enqueue) -> EnqueueFrame:
         rng, caller, producer = self._rng, published.caller, self._rng.choice((b"one", b"two"))
         newest = self._frames.get((caller.user, producer), 0)
         sequence = max(1, newest + rng.choice((0, 1, 1, 1, 1, 2)))
@@ -197,6 +206,41 @@ class CommandLog:
                 Discard(caller, queue, ranges),
             )
         )
+
+    def _publish_batch(self) -> AnyCommand:
+        """Return a batch in which neighbours often have the same caller, key and size, as those of a fleet do."""
+        if self._machine.version < EnqueueBatch.since:
+            return self._publish()
+        rng, commands = self._rng, []
+        caller, message = self._caller(), (self._rng.choice(KEYS), b"ab")
+        for _ in range(rng.randint(2, 8)):
+            if rng.random() < 0.3:
+                caller, message = self._caller(), (rng.choice(KEYS), rng.randbytes(rng.randint(1, 3)))
+            plain = batch(caller, *[message] * rng.choice((1, 1, 2)))
+            commands.append(rng.choice((plain, self._number(plain), self._publish_frame(), self._publish())))
+        return EnqueueBatch(tuple(commands))
+
+    def _consumer_batch(self) -> AnyCommand:
+        """Return what a member's streams do: lease under their own sessions, ack what they hold, renew and close."""
+        if self._machine.version < ConsumerBatch.since:
+            return self._checkout()
+        rng, commands = self._rng, []
+        if rng.random() < 0.15:
+            return RenewAll(PROCESS, rng.choice((b"", b"1")), b"9", LEASE_MS)
+        for _ in range(rng.randint(2, 6)):
+            login, queue = self._caller(), rng.choice("ab")
+            holder = Caller(login.user, b"%d%-7s" % (rng.randint(0, 2), login.user.encode()) + PROCESS)
+            held = [each.position for each in self._machine.peek(queue, 0, holder.consumer)] if self._has(queue) else []
+            ranges = ranges_of(rng.sample(held, rng.randint(1, len(held))) if held else self._some_positions())
+            lease = Checkout(
+                holder, queue, rng.randint(1, 4), rng.choice((50, 1 << 20)), LEASE_MS, login=login.consumer
+            )
+            ack, close = Ack(holder, queue, ranges, True, True), CloseSession(holder, rng.random() < 0.5)
+            commands += rng.choices((lease, ack, close, self._checkout(), self._answer()), (6, 6, 1, 1, 1))
+        return ConsumerBatch(tuple(commands))
+
+    def _has(self, queue: str) -> bool:
+        return self._machine.ready_messages(queue) is not None
 
     def _delays(self, ranges: int) -> tuple[int, ...]:
         if self._machine.version == versions.FIRST or self._rng.random() < 0.5:

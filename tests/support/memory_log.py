@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
-from sybline.replication.interface import AppliedHook, NoteHook, PiggybackSource, ReplicationStatus
+from sybline.replication.interface import AppliedHook, CommandSource, NoteHook, ReplicationStatus
 from sybline.replication.pressure import ResourceAlarm
-from sybline.state_machine.commands import AnyCommand, Tick
+from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.replies import AnyReply
@@ -27,7 +27,7 @@ class MemoryLog(MemoryMembership):
     def __init__(self, clock: ManualClock) -> None:
         super().__init__()
         self.machine = StateMachine()
-        self.proposed: list[AnyCommand] = []  # through this member, in order
+        self.proposed: list[AnyCommand] = []  # through this member, in order; batches are unpacked
         self.barriers = 0
         self.notes: list[bytes] = []
         # What a test may change:
@@ -44,10 +44,8 @@ class MemoryLog(MemoryMembership):
         self.disk_answers = asyncio.Event()  # bodies wait for it
         self.disk_answers.set()
         self._applied_hooks: list[AppliedHook] = []
-        self._companions: list[PiggybackSource] = []
-        self._replies: dict[
-            int, asyncio.Future[AnyReply]
-        ] = {}  # of commands that add_piggyback_source others, by index
+        self._sources: list[CommandSource] = []
+        self._replies: dict[int, AnyReply | None] = {}  # of the proposals that wait, by index
         self._clock = clock
         self._payloads: dict[int, bytes] = {}
         self._last = 0
@@ -58,20 +56,19 @@ class MemoryLog(MemoryMembership):
         """Apply the command here, after everything before it."""
         if deadline_s <= 0:
             raise NotProposed("the deadline has passed")
-        self.proposed.append(command)
+        self.proposed += command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else [command]
         if self.error is not None:
             raise self.error
         index = self._append(command)
-        for companion in self._companions:
-            companion.proposed(command)
-            companion.leaving(self._add)
-        last = self._last  # what accompanies the command is applied with it
+        self._replies[index] = None
         try:
             async with asyncio.timeout(deadline_s):
                 await self.released.wait()
+            self._apply_up_to(index)
         except TimeoutError as error:
             raise DeadlinePassed("not applied in time") from error
-        reply = self._apply_up_to(last, reply_of=index)
+        finally:
+            reply = self._replies.pop(index)
         assert reply is not None
         if self.lost_reply is not None:
             lost, self.lost_reply = self.lost_reply, None
@@ -110,9 +107,14 @@ class MemoryLog(MemoryMembership):
         """Return whether a follower would ask to hear of commits at once."""
         return any(hook.is_awaited() for hook in self._applied_hooks)
 
-    def add_piggyback_source(self, companion: PiggybackSource) -> None:
-        """Let `companion` add commands right after each one that is proposed."""
-        self._companions.append(companion)
+    def add_command_source(self, source: CommandSource) -> None:
+        """Register a source of commands."""
+        self._sources.append(source)
+
+    def request_flush(self) -> None:
+        """Propose the commands of the sources in the next iteration of the event loop."""
+        for source in self._sources:
+            asyncio.get_running_loop().call_soon(source.flush, self.begin)
 
     def payload(self, index: int) -> bytes:
         """Return an entry."""
@@ -150,11 +152,6 @@ class MemoryLog(MemoryMembership):
         """Return what the test said."""
         return self.short
 
-    def _add(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
-        self.proposed.append(command)
-        reply = self._replies[self._append(command)] = asyncio.get_running_loop().create_future()
-        return reply
-
     # --- the rest of the cluster ---
     def commit_elsewhere(self, command: AnyCommand) -> None:
         """Commit a command that is applied here only with the next barrier or proposal."""
@@ -187,20 +184,17 @@ class MemoryLog(MemoryMembership):
         self._payloads[self._last] = codec.stamp(request, self._clock.wall_ms())
         return self._last
 
-    def _apply_up_to(self, index: int, *, reply_of: int | None = None) -> AnyReply | None:
-        """Apply entries. Return the reply of the last one, or of another; None: it was applied before."""
+    def _apply_up_to(self, index: int) -> AnyReply | None:
+        """Apply entries. Return the reply of the last one, or None if it was applied before."""
         found = None
         while self._applied < index:
             self._applied += 1
             payload = self._payloads[self._applied]
             header = codec.decode_header(payload)
             meta = Meta(self._applied, 1, header.now_ms, header.origin, header.sequence, 0)
-            reply = self.machine.apply(meta, codec.decode_command(payload))
-            if self._applied == (reply_of or index):
-                found = reply
-            added = self._replies.pop(self._applied, None)
-            if added is not None and not added.done():
-                added.set_result(reply)
+            found = self.machine.apply(meta, codec.decode_command(payload))
+            if self._applied in self._replies:
+                self._replies[self._applied] = found
         for hook in self._applied_hooks:
             hook.hear()
         return found

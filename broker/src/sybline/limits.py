@@ -64,10 +64,10 @@ USERS_MAX: Final = 10_000  # The most users in a cluster.
 ROLES_MAX: Final = 1_000  # The most roles in a cluster.
 ROLES_PER_USER_MAX: Final = 100  # The most roles of one user.
 SESSIONS_MAX: Final = 100_000  # The most sessions in the replicated log.
-SESSIONS_PER_USER_MAX: Final = 10_000  # The most sessions of one user.
+SESSIONS_PER_USER_MAX: Final = 50_000  # The most sessions of one user: logins, and streams that have had a message.
 TOKENS_PER_SESSION_MAX: Final = 64  # The most tokens of one session (S-7).
 ENDED_SESSIONS_MAX: Final = 250_000  # The most logged-out Redis sessions that are remembered until their tokens expire.
-CONSUMERS_PER_QUEUE_MAX: Final = 10_000  # The most consumers of one queue.
+CONSUMERS_PER_QUEUE_MAX: Final = 50_000  # The most consumers of one queue.
 LEASED_PER_CONSUMER_MAX: Final = 100_000  # The most unacked messages of one consumer.
 IDEMPOTENCY_KEYS_MAX: Final = 1_000_000  # The most idempotency keys that are remembered (P-8).
 ACCESS_LIST_ENTRIES_MAX: Final = 1_000  # The most entries in an access list.
@@ -78,8 +78,8 @@ FRAMES_IN_HAND_MAX: Final = 16  # The most unconfirmed frames that a member read
 FRAMES_IN_HAND_BYTES_MAX: Final = 8 * MIB
 UNREAD_BYTES: Final = 1 * MIB  # A client may send this much on a stream before the member reads it.
 # The most open streams and long polls on a member. It is half of CALLS_AT_ONCE_MAX, to leave room for other calls.
-LONG_CALLS_MAX: Final = 5_000
-LONG_CALLS_PER_USER_MAX: Final = 2_500  # The most open streams and long polls of one user on a member.
+LONG_CALLS_MAX: Final = 15_000
+LONG_CALLS_PER_USER_MAX: Final = 12_000  # The most open streams and long polls of one user on a member.
 FETCH_WAIT_MS_MAX: Final = 20_000  # The longest long poll (`syb-wait-ms`). It is below the idle timeouts of proxies.
 STREAM_KEEPALIVE_S: Final = 5.0  # The keepalive interval of a consume stream, far below the idle timeouts of proxies.
 STREAM_AGE_S_MAX: Final = 3_600.0  # An older stream delivers no more messages, even if its connection may live longer.
@@ -121,9 +121,9 @@ CALL_DEADLINE_S_MAX: Final = 60.0  # The longest deadline of a call (C-4).
 LEADER_WAIT_S: Final = 5.0  # A call waits this long for a leader (C-2).
 SHARE_OF_DEADLINE: Final = 0.9  # A wait ends after this share of the deadline, to leave time for a definite response.
 IS_LEADER_WAIT_S: Final = 3.0  # `IsLeaderNode` waits this long for a leader (wire §5 row 1).
-CALLS_AT_ONCE_MAX: Final = 10_000  # The most concurrent calls on a member. gRPC rejects further ones at once.
+CALLS_AT_ONCE_MAX: Final = 30_000  # The most concurrent calls on a member. gRPC rejects further ones at once.
 # The most client connections of a member, if open files allow. Further ones are closed at once.
-CLIENT_CONNECTIONS_MAX: Final = 10_000
+CLIENT_CONNECTIONS_MAX: Final = 20_000
 CLIENT_CONNECTIONS_MIN: Final = 64  # A member does not start unless its open file limit allows this many clients.
 CALLS_PER_CONNECTION_MAX: Final = 1_000  # The most concurrent calls on a connection. Further ones wait in the client.
 # The most open unauthenticated calls of each kind: login, leader discovery, health and reflection.

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from sybline import limits
 from sybline.api.server import _connection_age
 from sybline.api.streams import consume as consume_stream
+from sybline.delivery import consumers
 from sybline.state_machine.commands import AnyCommand, Checkout, Enqueue, EnqueueRun
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
@@ -126,11 +127,10 @@ async def test_two_streams_of_one_session_share_the_queue(client: Client) -> Non
 
 
 async def test_a_publish_takes_the_lease_of_one_waiting_consumer_along_into_the_log(api: Api, client: Client) -> None:
-    waiting = api.server._long_calls.ready._waiting
     async with stream(client, "Consume") as one, stream(client, "Consume") as other:
         for consume in (one, other):
             await consume.write(pb.ConsumeRequest(queue="q", credit=5))
-        await wait_for(lambda: len(waiting.get("q", [])) == 2, what="both consumers wait", deadline_s=READ_S)
+        await wait_for(lambda: api.waiting("q") == 2, what="both consumers wait", deadline_s=READ_S)
         api.log.released.clear()
         publishing = asyncio.create_task(client.publish("q", b"x"))
         await wait_for(lambda: has_proposed(api, Enqueue), what="the message is in the log", deadline_s=READ_S)
@@ -255,7 +255,7 @@ async def read_until_ending(consume: Stream) -> pb.ConsumeResponse:
 
 async def until_leasing(api: Api) -> None:
     """Let a message come while the consumer waits, and hold back the answer to the lease that it proposes."""
-    await wait_for(lambda: api.server._long_calls.ready._waiting, what="the consumer waits", deadline_s=READ_S)
+    await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=READ_S)
     api.log.released.clear()
     api.log.apply(Enqueue(api.admin, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"x")))
     await wait_for(lambda: has_proposed(api, Checkout), what="a lease is under way", deadline_s=READ_S)
@@ -290,13 +290,9 @@ async def test_a_consumer_hears_of_the_end_although_another_one_got_the_message(
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         await until_leasing(api)
         api.server._long_calls.end()
-        await wait_for(lambda: not does_run("_watch"), what="the stream knows that it ends", deadline_s=READ_S)
+        await asyncio.sleep(0)  # The stream learns that it ends.
         api.log.released.set()
         await read_until_ending(consume)
-
-
-def does_run(coroutine: str) -> bool:
-    return any(getattr(task.get_coro(), "__name__", "") == coroutine for task in asyncio.all_tasks())
 
 
 def has_proposed(api: Api, kind: type) -> bool:
@@ -316,7 +312,7 @@ async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client)
 async def test_a_stream_whose_session_has_ended_brings_no_message_but_takes_answers(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(consume_stream, "RENEW_S", 0.02)
+    monkeypatch.setattr(consumers, "RENEW_S", 0.02)
     await client.publish("q", b"1")
     async with api.client() as other, stream(other, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=5))
@@ -333,7 +329,7 @@ async def test_a_stream_whose_session_has_ended_brings_no_message_but_takes_answ
 async def test_a_consumer_of_a_member_without_a_leader_is_sent_away(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(consume_stream, "RENEW_S", 0.02)
+    monkeypatch.setattr(consumers, "RENEW_S", 0.02)
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=5))
         api.log.has_leader = False
@@ -356,15 +352,14 @@ async def test_a_consumer_gets_no_messages_from_a_disk_that_hangs_and_others_get
 
 
 async def test_an_ending_stream_does_not_take_the_news_of_a_message_from_another(api: Api, client: Client) -> None:
-    waiting = api.server._long_calls.ready._waiting
     async with stream(client, "Consume") as first:
         await first.write(pb.ConsumeRequest(queue="q", credit=1))
-        await wait_for(lambda: len(waiting.get("q", [])) == 1, what="the first consumer waits", deadline_s=READ_S)
-        (ending,) = api.server._long_calls._endings
+        await wait_for(lambda: api.waiting("q") == 1, what="the first consumer waits", deadline_s=READ_S)
+        (end,) = api.server._long_calls._endings
         async with stream(client, "Consume") as other:
             await other.write(pb.ConsumeRequest(queue="q", credit=1))
-            await wait_for(lambda: len(waiting.get("q", [])) == 2, what="both consumers wait", deadline_s=READ_S)
-            ending.set()
+            await wait_for(lambda: api.waiting("q") == 2, what="both consumers wait", deadline_s=READ_S)
+            end()
             await read_until_ending(first)
             await client.publish("q", b"x")
             assert (await receive(other, 1))[1] == [b"x"]

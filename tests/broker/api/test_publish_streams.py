@@ -183,18 +183,19 @@ async def test_a_stream_that_waits_keeps_no_frame(client: Client) -> None:
 
 async def test_a_frame_that_arrives_after_the_end_of_its_stream_is_read_and_not_stored(api: Api) -> None:
     """Otherwise it would never leave the memory of gRPC."""
-    arrives, is_read = asyncio.Event(), asyncio.Event()
+    is_reading, arrives, is_read = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def read() -> bytes:
+        is_reading.set()
         await arrives.wait()
         is_read.set()
         return frame(1, b"x").SerializeToString()
 
     call = SimpleNamespace(context=SimpleNamespace(read=read), caller=None)
-    ending = asyncio.Event()
-    serving = asyncio.create_task(PublishStream(api.parts, call).serve(ending))
-    await asyncio.sleep(0)
-    ending.set()
+    publish = PublishStream(api.parts, api.server._gate.multiplexer, call)
+    serving = asyncio.create_task(publish.serve())
+    await is_reading.wait()
+    publish.end()
     await serving
     before = len(api.log.proposed)
     arrives.set()

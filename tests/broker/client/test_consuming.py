@@ -76,7 +76,7 @@ async def test_a_program_without_asyncio_hears_of_a_prefetch_that_cannot_be(api:
 async def test_a_consumer_hears_that_its_queue_is_deleted(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("q") as consumer:
         waiting = asyncio.create_task(anext(consumer))
-        await wait_for(lambda: api.server._long_calls.ready._waiting, what="the consumer waits", deadline_s=WAIT_S)
+        await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=WAIT_S)
         api.log.apply(DeleteQueue(api.admin, "q"))
         with pytest.raises(sybline.BrokerError, match="queue does not exist: 'q'"):
             await waiting

@@ -14,6 +14,7 @@ from sybline.api.convert import MessageIds, encode_message_heads
 from sybline.api.delivery_columns import Columns
 from sybline.errors import DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header
+from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.replies import Delivery
@@ -182,9 +183,10 @@ class BodyReader:
         except KeyError:
             return None
         command = decode_command(payload)
-        if not isinstance(command, Enqueue):
+        messages = messages_of(command)
+        if messages is None:
             raise TypeError(f"entry {index} holds no messages but {type(command).__name__}")
-        entry = EntryBodies(command, decode_header(payload).now_ms)
+        entry = EntryBodies(messages, decode_header(payload).now_ms)
         self._add_to_cache(index, entry)
         return entry
 

@@ -31,6 +31,7 @@ class ConsumerInfo(Struct, array_like=True):
     member: int
     is_stream: bool
     prefetch: int
+    is_closed: bool = False
 
 
 _consumers: Final = msgpack.Decoder(list[ConsumerInfo])
@@ -90,8 +91,9 @@ class ReportedConsumers:
     def _store(self, consumers: Iterable[ConsumerInfo]) -> None:
         expires_s = self._clock.monotonic_s() + _EXPIRY_S
         for each in consumers:
-            self._reports[each.queue, each.consumer] = (expires_s, each)
-            self._reports.move_to_end((each.queue, each.consumer))
+            self._reports.pop((each.queue, each.consumer), None)
+            if not each.is_closed:
+                self._reports[each.queue, each.consumer] = (expires_s, each)
         self._expire()
 
     def _query(self, queue: str, after: bytes) -> bytes:

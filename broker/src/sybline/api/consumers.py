@@ -24,7 +24,7 @@ LISTED_MAX: Final = 1_000  # consumers of one queue
 POLLER_IDLE_S: Final = 60.0  # A poller without unacked messages is listed for this long after its last fetch.
 _POLLERS_MAX: Final = 5_000  # on this member; those with the oldest fetch are dropped first
 _POLLER_UPDATE_S: Final = 1.0  # A busy poller is recorded only this often, because every fetch would pay for it.
-_NEW_REPORTED_S: Final = 0.5  # New consumers are reported after this time at most.
+_NEW_REPORTED_S: Final = 0.5  # New and closed consumers are reported after this time at most.
 _ADDRESS_CHARACTERS_MAX: Final = 100
 _Key = tuple[str, bytes]  # queue, consumer id
 
@@ -50,6 +50,7 @@ class ConsumerDirectory:
         self._streams: dict[_Key, _Stream] = {}
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
         self._unreported: set[_Key] = set()
+        self._closed: list[ConsumerInfo] = []  # Streams that the leader still lists.
 
     # --- tracking ---
     def stream_opened(self, call: Call, queue: str, consumer: bytes, prefetch: Callable[[], int]) -> None:
@@ -60,8 +61,13 @@ class ConsumerDirectory:
 
     def stream_closed(self, queue: str, consumer: bytes) -> None:
         """Stop tracking a stream. It may have failed before `stream_opened`."""
-        self._streams.pop((queue, consumer), None)
-        self._unreported.discard((queue, consumer))
+        key = (queue, consumer)
+        stream = self._streams.pop(key, None)
+        if key in self._unreported:
+            self._unreported.remove(key)
+        elif stream is not None:
+            stream.info.is_closed = True
+            self._closed.append(stream.info)
 
     def polled(self, call: Call, queue: str, amount: int) -> None:
         """Track the caller of a fetch that asks for `amount` messages."""
@@ -101,10 +107,12 @@ class ConsumerDirectory:
             await asyncio.sleep(_NEW_REPORTED_S)
             status, now_s = self._log.status(), self._clock.monotonic_s()
             is_due = status.term != term or now_s >= due_s
-            if status.leader is None or not (is_due or self._unreported):
+            if status.leader is None or not (is_due or self._unreported or self._closed):
                 continue
             consumers = [each for key, each in self._local().items() if is_due or key in self._unreported]
+            consumers += self._closed
             self._unreported.clear()
+            self._closed.clear()
             if is_due:
                 term, due_s = status.term, now_s + REPORT_INTERVAL_S
             with suppress(SyblineError):  # The next periodic report repeats what the leader did not get.
@@ -133,15 +141,15 @@ class ConsumerDirectory:
         ):
             known.update((each.consumer, each) for each in batch)
             after = batch[-1].consumer
-        known.update((each.consumer, each) for each in self._local().values() if each.queue == queue)
+        known.update((each.consumer, each) for each in (*self._local().values(), *self._closed) if each.queue == queue)
 
         machine, now_ms = self._machine(), self._log.now_ms()
         members = {each.id: each.name for each in self._log.membership().configuration.members}
-        # A stream closes its session when it ends, so it disappears before its last report expires.
+        # A poller disappears when it logs out. A stream has no session before its first message.
         listed = {
             consumer: _show(each, members.get(each.member) or str(each.member))
             for consumer, each in known.items()
-            if machine.has_session(Caller(each.user, consumer))
+            if (not each.is_closed if each.is_stream else machine.has_session(Caller(each.user, consumer)))
         }
         for held in machine.unacked(queue):
             shown = listed.setdefault(held.consumer, pb.Consumer(session=held.consumer.hex(), username=held.user))

@@ -12,6 +12,7 @@ from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
 from sybline.api.errors import call_error, no_session
 from sybline.api.password_callers import PasswordCallers
+from sybline.delivery.multiplexer import Multiplexer
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.replies import AnyReply, Rejected
@@ -35,6 +36,7 @@ class Gate:
     def __init__(self, parts: ApiContext) -> None:
         self._log = parts.log
         self._machine = parts.machine
+        self.multiplexer = Multiplexer(parts.log, parts.machine, parts.clock)
         self._stored = parts.stored_sessions
         self._password_callers = PasswordCallers(parts)
         self._cluster_id = parts.cluster_id
@@ -109,7 +111,7 @@ class Gate:
             NotApplied: the command never entered the log.
             OutcomeUnknown: the command may be applied or not.
         """
-        reply = await self._log.propose(command, deadline_s=call.remaining_s())
+        reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
             audit_change(call, command, reply)
         return reply

@@ -100,14 +100,17 @@ class Add(Protocol):
     def __call__(self, command: AnyCommand, *, deadline_s: float) -> "Future[AnyReply]": ...
 
 
-class PiggybackSource(Protocol):
-    """Piggybacks commands on those of other callers, so that one commit stores both. Its methods must be quick."""
+class CommandSource(Protocol):
+    """Supplies commands at the last moment of a group commit, so that they can be batched. It must be quick.
+
+    In a running member, this is `delivery.multiplexer.Multiplexer`.
+    """
 
     def proposed(self, command: AnyCommand) -> None:
-        """Observe a command on its way to the log: one of this member or, on the leader, one of any member."""
+        """Observe another caller's command on its way to the log. The leader sees those of all members."""
 
-    def leaving(self, add: Add) -> None:
-        """Add commands to the batch that is being flushed, which has all those observed since the last call."""
+    def flush(self, add: Add) -> None:
+        """Add commands to the group commit, after all those observed since the last call. There may be none."""
 
 
 class AppliedHook(NamedTuple):
@@ -159,8 +162,11 @@ class ReplicatedLog(Protocol):
         While `is_awaited` returns False, commit notices may be delayed by `limits.COMMIT_NOTICE_DELAY_S`.
         """
 
-    def add_piggyback_source(self, source: PiggybackSource) -> None:
-        """Register a source of commands that piggyback on those of other callers."""
+    def add_command_source(self, source: CommandSource) -> None:
+        """Register a source of commands."""
+
+    def request_flush(self) -> None:
+        """Announce one caller's command that a source will add. `CommandSource.flush` is called soon, never inline."""
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.

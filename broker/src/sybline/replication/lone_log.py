@@ -10,7 +10,7 @@ from sybline.clock import Clock
 from sybline.errors import Unreachable
 from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration, MemberChange, MemberInfo
 from sybline.replication.calls import codec
-from sybline.replication.interface import MemberIdentity, Membership, MemberView, PiggybackSource, ReplicationStatus
+from sybline.replication.interface import CommandSource, MemberIdentity, Membership, MemberView, ReplicationStatus
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
@@ -31,6 +31,7 @@ class LoneLog:
         self._clock = clock
         self._payloads: list[bytes] = []
         self._hear: list[Callable[[], None]] = []
+        self._sources: list[CommandSource] = []
 
     def apply(self, command: AnyCommand) -> AnyReply:
         """Append a command and apply it."""
@@ -70,8 +71,14 @@ class LoneLog:
         """Call `hear` after each command."""
         self._hear.append(hear)
 
-    def add_piggyback_source(self, source: PiggybackSource) -> None:
-        """Do nothing: each command is applied immediately, so there is no batch to piggyback on."""
+    def add_command_source(self, source: CommandSource) -> None:
+        """Register a source of commands."""
+        self._sources.append(source)
+
+    def request_flush(self) -> None:
+        """Apply the commands of the sources in the next iteration of the event loop."""
+        for source in self._sources:
+            asyncio.get_running_loop().call_soon(source.flush, self.begin)
 
     def payload(self, index: int) -> bytes:
         """Return a command."""

@@ -20,10 +20,10 @@ from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
     AppliedHook,
+    CommandSource,
     MemberIdentity,
     Membership,
     NoteHook,
-    PiggybackSource,
     ReplicatedLog,
     ReplicationStatus,
 )
@@ -57,7 +57,7 @@ class Member(ReplicatedLog):
         self._edge = FailStopEdge(die, describe=self._describe_activity)
         self._engine: Engine | None = None
         self._applied_hooks: list[AppliedHook] = []
-        self._piggyback_sources: list[PiggybackSource] = []
+        self._command_sources: list[CommandSource] = []
         self.counters = Counters()
 
     # --- start and stop ---
@@ -84,7 +84,7 @@ class Member(ReplicatedLog):
                 on_note=self._on_note,
             )
             engine.applied_hooks = self._applied_hooks
-            engine.piggyback_sources = self._piggyback_sources
+            engine.command_sources = self._command_sources
             await engine.start()
             undo.pop_all()
         self._engine = engine
@@ -239,9 +239,18 @@ class Member(ReplicatedLog):
         """Call `hear` from now on whenever entries were applied here; see `ReplicatedLog`."""
         self._applied_hooks.append(AppliedHook(hear, is_awaited))
 
-    def add_piggyback_source(self, source: PiggybackSource) -> None:
-        """Register a source of piggybacked commands; see `ReplicatedLog`."""
-        self._piggyback_sources.append(source)
+    def add_command_source(self, source: CommandSource) -> None:
+        """Register a source of commands; see `ReplicatedLog`."""
+        self._command_sources.append(source)
+
+    def request_flush(self) -> None:
+        """Announce a command that a source will add; see `ReplicatedLog`."""
+        engine = self._engine
+        if engine is not None and not (engine.is_removed or engine.is_stopped):
+            engine.request_flush()
+            return
+        for source in self._command_sources:  # No turn would commit the commands, so `begin` fails them.
+            asyncio.get_running_loop().call_soon(source.flush, self.begin)
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.

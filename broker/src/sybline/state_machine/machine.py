@@ -5,15 +5,16 @@ state; an exception there stops the member. A duplicate of a numbered command ge
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-from sybline.state_machine import checkpoint, cluster, commands, expiry, owned
+from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import login
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.queues import acks, dead_letters, publishing
+from sybline.state_machine.queues import acks, dead_letters, leasing, publishing
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.read import StateReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
@@ -21,11 +22,31 @@ from sybline.state_machine.state import Loss, State
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
 
+
+def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply:
+    """Decide a command and carry it out. It may be one of a batch."""
+    try:
+        decided = _HANDLERS[type(command)](state, meta, command)
+    except (MemoryError, RecursionError):
+        raise  # This error is local to the member, so it must not become a replicated reply.
+    except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
+        state.internal_errors += 1
+        decided = Rejected(Reason.INTERNAL, type(error).__name__)
+    reply = decided if isinstance(decided, Reply) else decided()
+    caller: commands.Caller | None = getattr(command, "caller", None)
+    if caller is not None and state.version >= 2:
+        login.record_use(state, caller)
+    return reply
+
+
 _HANDLERS: dict[type[commands.Command], Handler] = {
+    commands.EnqueueBatch: partial(batches.decide_enqueue_batch, execute=_execute),
+    commands.ConsumerBatch: partial(batches.decide_consumer_batch, execute=_execute),
     commands.Enqueue: publishing.decide_enqueue,
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
     commands.Checkout: login.decide_checkout,
     commands.Renew: login.decide_renew,
+    commands.RenewAll: leasing.decide_renew_all,
     commands.Ack: acks.decide_ack,
     commands.Nack: acks.decide_nack,
     commands.Discard: acks.decide_discard,
@@ -84,27 +105,10 @@ class StateMachine(StateReads):
             first = state.requests.repeated(meta)
             if first is not None:
                 return first
-        decided = self._decide(meta, command)
-        reply = decided if isinstance(decided, Reply) else decided()
-        caller: commands.Caller | None = getattr(command, "caller", None)
-        if caller is not None and state.version >= 2:
-            login.record_use(state, caller)
+        reply = _execute(state, meta, command)
         if is_numbered:
             state.requests.remember(meta, reply, state.now_ms)
         return reply
-
-    def _decide(self, meta: Meta, command: commands.AnyCommand) -> Decision:
-        try:
-            return _HANDLERS[type(command)](self._state, meta, command)
-        except (MemoryError, RecursionError):
-            raise  # This error is local to the member, so it must not become a replicated reply.
-        except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
-            rejected = Rejected(Reason.INTERNAL, type(error).__name__)
-            return lambda: self._count_internal(rejected)
-
-    def _count_internal(self, rejected: Rejected) -> AnyReply:
-        self._state.internal_errors += 1
-        return rejected
 
     @property
     def version(self) -> int:

@@ -22,6 +22,7 @@ class Meta(Struct, frozen=True):
     origin: int = 0  # The proposing process, or 0 if the command is not deduplicated.
     sequence: int = 0  # Increases per origin.
     answered_below: int = 0  # the origin no longer waits for replies to smaller sequences
+    first_number: int = 0  # The number of the command's first message in its entry, if that is a batch.
 
 
 Effect: TypeAlias = Callable[[], AnyReply]

@@ -15,7 +15,7 @@ from sybline.state_machine.accounts.listing import Denial, ListedRole, ListedSes
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
-from sybline.state_machine.queues import dead_letters, live_bodies, peeking, publishing
+from sybline.state_machine.queues import dead_letters, leasing, live_bodies, peeking, publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.moves import DeadLetterInfo
 from sybline.state_machine.queues.peeking import Peeked
@@ -250,6 +250,12 @@ class StateReads:
         for consumer, earliest_ms in since_ms.items():
             session = self._state.sessions.get(consumer)
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
+
+    def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
+        """Yield each consumer of a member process that leases messages, with its number of leased ranges."""
+        for session, _, holding in leasing.holdings_of_process(self._state, process):
+            if session.tokens:
+                yield Caller(session.user, session.consumer), len(holding.deadlines)
 
     # --- accounts and sessions ---
     @property

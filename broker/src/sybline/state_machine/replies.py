@@ -142,4 +142,13 @@ class SessionOpened(Reply, frozen=True, tag=6):
     resumed: bool
 
 
-AnyReply: TypeAlias = Rejected | Done | Enqueued | PartlyEnqueued | CheckedOut | AckResult | Moved | SessionOpened
+class Replies(Reply, frozen=True, tag=8):
+    """The reply to a batch: one for each of its commands."""
+
+    replies: "tuple[AnyReply, ...]"
+    since = 3
+
+
+AnyReply: TypeAlias = (
+    Rejected | Done | Enqueued | PartlyEnqueued | CheckedOut | AckResult | Moved | SessionOpened | Replies
+)

@@ -1,4 +1,4 @@
-"""Helpers for asyncio tasks: an interruptible pause, and a callback for tasks that nobody awaits."""
+"""Helpers for asyncio tasks: an interruptible pause, a wakeup, and a callback for tasks that nobody awaits."""
 
 import asyncio
 from typing import Any
@@ -23,6 +23,29 @@ class Pause:
         except TimeoutError:
             return
         self._asked.clear()
+
+
+class Wakeup:
+    """Wakes the one task that waits. It is cheaper than an Event, and has no memory: check the condition first."""
+
+    __slots__ = ("_loop", "_waiter")
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._waiter: asyncio.Future[None] | None = None
+
+    def wait(self) -> "asyncio.Future[None]":
+        """Return a future that the next `wake` resolves."""
+        self._waiter = waiter = self._loop.create_future()
+        return waiter
+
+    def wake(self) -> None:
+        """Wake the task, if it waits."""
+        waiter = self._waiter
+        if waiter is not None:
+            self._waiter = None
+            if not waiter.cancelled():
+                waiter.set_result(None)
 
 
 def note_outcome(task: "asyncio.Future[Any]") -> None:

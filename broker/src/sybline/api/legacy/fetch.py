@@ -19,11 +19,12 @@ from sybline.api.legacy.slow_readers import LargeResponses
 from sybline.api.polls import PollReports, poll_note
 from sybline.api.validation import check_fetch, read_flag, read_wait_ms
 from sybline.api.waiters import LongCalls
+from sybline.delivery.batcher import Outcome
+from sybline.delivery.multiplexer import unwrap
 from sybline.errors import NotApplied, SyblineError
-from sybline.replication.interface import Add
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange
-from sybline.state_machine.replies import AnyReply, CheckedOut, Rejected
+from sybline.state_machine.replies import CheckedOut, Rejected
 from sybline.state_machine.sizes import average_size
 from sybline.v1 import mq_pb2
 
@@ -32,22 +33,25 @@ _POLL_REPORT_S = 5.0  # A long poll is reported this often, before the leader fo
 _WITHHELD_S = 0.25  # The retry interval while the ready messages are withheld from this consumer.
 
 
-class _EarlyFetch:
-    """A long poll whose Checkout is piggybacked on a publish; see `PiggybackedLeases`."""
+class _LongPoll:
+    """A fetch that waits for messages. It is a `Taker` that asks once."""
 
-    def __init__(self, command: Checkout, deadline_s: float, wake: asyncio.Event) -> None:
+    def __init__(self, command: Checkout, wake: asyncio.Event) -> None:
         self._command = command
-        self._deadline_s = deadline_s
         self._wake = wake
-        self.reply: asyncio.Future[AnyReply] | None = None  # None until something is published.
+        self.outcome: asyncio.Future[Outcome] | None = None  # None until it has asked.
 
-    def take(self, messages: int, add: Add) -> int:
-        """Add one Checkout, and wake the call when it has a result."""
-        if self.reply is not None:
-            return 0
-        self.reply = add(self._command, deadline_s=self._deadline_s)
-        self.reply.add_done_callback(lambda _: self._wake.set())
-        return min(messages, self._command.amount)
+    def ask(self, messages: int) -> Checkout:
+        self.outcome = asyncio.get_running_loop().create_future()
+        return self._command
+
+    def wants_more(self) -> bool:
+        return False
+
+    def on_lease(self, amount: int, outcome: Outcome) -> None:
+        if self.outcome is not None:
+            self.outcome.set_result(outcome)
+        self._wake.set()
 
 
 class FetchMethod:
@@ -59,11 +63,11 @@ class FetchMethod:
         self._polls = parts.polls
         self._lease_ms = parts.settings.lease_ms
         self._gate = gate
+        self._multiplexer = gate.multiplexer
         self._reports = PollReports(parts.clock)
         self._bodies = bodies
         self._long_calls = long_calls
         self._large_responses = LargeResponses()
-        self._requeue_tasks: set[asyncio.Task[None]] = set()  # The event loop holds only weak references to tasks.
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
@@ -90,9 +94,9 @@ class FetchMethod:
         Raises:
             CallError: too many calls wait, or the queue was deleted.
         """
-        now_s, ready = asyncio.get_running_loop().time, self._long_calls.ready
+        now_s, wake = asyncio.get_running_loop().time, asyncio.Event()
         ends_s = now_s() + min(wait_s, call.remaining_s() * limits.SHARE_OF_DEADLINE)
-        with self._long_calls.opened(call.caller.user) as wake:
+        with self._long_calls.opened(call.caller.user, wake.set):
             while not self._long_calls.has_ended and (left_s := ends_s - now_s()) > 0:
                 has_work = self._has_work(queue, call.caller, is_repeated=False)
                 if has_work is None:
@@ -101,9 +105,7 @@ class FetchMethod:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
                 elif self._machine().ready_messages(queue):
-                    # They are withheld from this consumer (N-6), which may have been woken in place of another one.
-                    ready.wake_consumers()
-                    await asyncio.sleep(_WITHHELD_S)
+                    await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
                     if response := await self._wait_for_message(call, queue, amount, wake, min(left_s, _POLL_REPORT_S)):
@@ -116,22 +118,22 @@ class FetchMethod:
     async def _wait_for_message(
         self, call: Call, queue: str, amount: int, wake: asyncio.Event, within_s: float
     ) -> bytes:
-        """Wait until messages are ready or `wake` is set. Return any that a piggybacked Checkout leased."""
-        command = Checkout(call.caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms())
-        fetch = _EarlyFetch(command, call.remaining_s(), wake)
-        self._long_calls.early.offer(queue, fetch.take)
+        """Wait until the scheduler has leased messages or `wake` is set, and return any that were leased."""
+        poll = _LongPoll(Checkout(call.caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms()), wake)
+        self._multiplexer.scheduler.offer(queue, poll)
         try:
-            await self._long_calls.ready.wait_within(queue, wake, within_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(within_s):
+                    await wake.wait()
         except asyncio.CancelledError:
-            if fetch.reply is not None:
-                fetch.reply.add_done_callback(partial(self._requeue, call.caller, queue))
+            if poll.outcome is not None:
+                poll.outcome.add_done_callback(partial(self._requeue, call.caller, queue))
             raise
         finally:
-            self._long_calls.early.withdraw(queue, fetch.take)
-        if fetch.reply is None:
-            return _NOTHING
-        with suppress(NotApplied):  # The messages are then leased once they are ready.
-            return await self._deliver_lease(call, queue, fetch.reply, is_repeated=False)
+            self._multiplexer.scheduler.withdraw(queue, poll)
+        if poll.outcome is not None:
+            with suppress(NotApplied):  # The messages are then leased once they are ready.
+                return await self._deliver_lease(call, queue, poll.outcome, is_repeated=False)
         return _NOTHING
 
     async def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> bytes:
@@ -142,15 +144,16 @@ class FetchMethod:
         command = Checkout(
             caller, queue, amount, limits.MESSAGE_BYTES_MAX, self._lease_ms(), is_repeated and knows_repeated
         )
-        leasing = asyncio.create_task(self._gate.execute(call, command))
+        leasing: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._multiplexer.submit(command, leasing.set_result, call.remaining_s())
         return await self._deliver_lease(call, queue, leasing, is_repeated=is_repeated)
 
     async def _deliver_lease(
-        self, call: Call, queue: str, leasing: "asyncio.Future[AnyReply]", *, is_repeated: bool
+        self, call: Call, queue: str, leasing: "asyncio.Future[Outcome]", *, is_repeated: bool
     ) -> bytes:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""
         try:
-            reply = await asyncio.shield(leasing)
+            reply = unwrap(await asyncio.shield(leasing))
             if isinstance(reply, Rejected):
                 raise rejection_error(reply)
             assert isinstance(reply, CheckedOut)
@@ -168,10 +171,8 @@ class FetchMethod:
             await self._large_responses.acquire_slot(call)
         return b"".join(await self._bodies.read(reply.deliveries, within_s=call.remaining_s()))
 
-    def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[AnyReply]") -> None:
+    def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[Outcome]") -> None:
         """Requeue the messages of an undelivered response. If that fails, their leases expire."""
-        if leasing.cancelled() or leasing.exception() is not None:
-            return
         reply = leasing.result()
         if not isinstance(reply, CheckedOut) or not reply.deliveries:
             return
@@ -179,13 +180,7 @@ class FetchMethod:
             return  # The session's next fetch returns the messages.
         ranges = sorted((each.position, each.count) for each in reply.deliveries)
         command = Nack(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
-        task = asyncio.create_task(self._propose(command))
-        self._requeue_tasks.add(task)
-        task.add_done_callback(self._requeue_tasks.discard)
-
-    async def _propose(self, command: Nack) -> None:
-        with suppress(SyblineError):
-            await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        self._multiplexer.submit(command, lambda _outcome: None)
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
         """Record the poll locally, and return the note for the leader, which is empty if no report is due."""

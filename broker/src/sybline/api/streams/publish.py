@@ -1,13 +1,12 @@
 """Streams.Publish: receives frames of messages and sends cumulative confirms (T-1, T-2).
 
-Each frame becomes one command (`publish_frame.py`). Frames are proposed in order. At FRAMES_IN_HAND_MAX or
+Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. At FRAMES_IN_HAND_MAX or
 FRAMES_IN_HAND_BYTES_MAX in flight, the stream is no longer read, which applies backpressure to the client.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import accumulate
 from typing import Final
 
@@ -19,33 +18,42 @@ from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import Call
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
-from sybline.api.errors import CallError
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.validation import invalid
+from sybline.delivery.batcher import Outcome
+from sybline.delivery.multiplexer import Multiplexer
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import EnqueueFrame
 from sybline.state_machine.replies import AnyReply, PartlyEnqueued, Reason, Rejected
+from sybline.util.binary import encode_varint
 from sybline.util.large_field import LargeField
-from sybline.util.tasks import note_outcome
+from sybline.util.tasks import Wakeup, note_outcome
 from sybline.v1 import streams_pb2 as pb
 
 PRODUCER_BYTES_MAX: Final = 64
 SEQUENCE_MAX: Final = (1 << 63) - 1
+_CONFIRMED_TAG: Final = b"\x08"  # of the field `PublishResponse.confirmed`
 _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 
 
 class _Frame:
     """A frame that was read and is not confirmed yet."""
 
-    __slots__ = ("bytes", "first", "last", "refused", "reply", "rows")
+    __slots__ = ("_confirmer", "bytes", "first", "last", "outcome", "refused", "rows")
 
-    def __init__(self, first: int, content: FrameContent, bytes_: int) -> None:
+    def __init__(self, first: int, content: FrameContent, bytes_: int, confirmer: Wakeup) -> None:
+        self._confirmer = confirmer
         self.first = first
         self.bytes = bytes_
         self.rows = content.rows
-        self.last = first + sum(row.count for row in content.rows) - 1
+        self.last = first + content.messages - 1
         self.refused = content.refused
-        self.reply: asyncio.Future[AnyReply]
+        self.outcome: Outcome | None = None
+
+    def on_outcome(self, outcome: Outcome) -> None:
+        """Record what has become of the frame."""
+        self.outcome = outcome
+        self._confirmer.wake()
 
     def refusals(self, reply: AnyReply) -> list[RejectedMessages]:
         """Return all rejected messages, in order."""
@@ -70,64 +78,55 @@ class _Frame:
 class PublishStream:
     """One open stream."""
 
-    def __init__(self, parts: ApiContext, call: Call) -> None:
+    def __init__(self, parts: ApiContext, multiplexer: Multiplexer, call: Call) -> None:
         self._log = parts.log
+        self._multiplexer = multiplexer
         self._body_bytes_max = parts.body_bytes_max
         self._call = call
         self._frames: deque[_Frame] = deque()
+        self._frames_bytes = 0
         self._last = 0  # The sequence number of the last message that was read.
         self._confirmed = 0  # The sequence number of the last message that was confirmed.
-        self._frame_arrived = asyncio.Event()  # Set when a frame was read, or reading has ended.
-        self._has_room = asyncio.Event()
+        self._confirmer = Wakeup()
+        self._reader = Wakeup()
         self._is_read = False  # No more frames will be read.
 
-    async def serve(self, ending: asyncio.Event) -> None:
-        """Accept frames until the client or `ending` ends the stream, and confirm all accepted frames.
+    async def serve(self) -> None:
+        """Accept frames until the client or `end` ends the stream, and confirm all accepted frames.
 
         Raises:
             CallError, SyblineError: the stream cannot continue. The client must resend unconfirmed messages.
         """
         reading = asyncio.create_task(self._read())
         reading.add_done_callback(note_outcome)
-        watching = asyncio.create_task(ending.wait())
-        for task in (reading, watching):
-            task.add_done_callback(lambda _: self._end_reading())
+        reading.add_done_callback(lambda _: self.end())
         try:
             await self._confirm()
             if reading.done():
                 reading.result()
         finally:
-            self._end_reading()
-            watching.cancel()
-            for frame in self._frames:
-                frame.reply.cancel()
+            self.end()
 
-    def _end_reading(self) -> None:
+    def end(self) -> None:
         """Stop accepting frames.
 
         The pending read is not cancelled, because gRPC would leak a frame that arrives afterwards. It ends with the
         call.
         """
         self._is_read = True
-        self._frame_arrived.set()
-        self._has_room.set()
+        self._confirmer.wake()
+        self._reader.wake()
 
     async def _read(self) -> None:
         while not self._is_read:
+            if len(self._frames) >= limits.FRAMES_IN_HAND_MAX or self._frames_bytes >= limits.FRAMES_IN_HAND_BYTES_MAX:
+                await self._reader.wait()
+                continue
             raw = await self._call.context.read()
             if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
                 return
             self._propose_frame(raw)
             del raw  # It holds up to 4 MiB, and the next frame may come much later.
-            while self._is_full() and not self._is_read:
-                self._has_room.clear()
-                await self._has_room.wait()
-
-    def _is_full(self) -> bool:
-        frames = self._frames
-        if len(frames) >= limits.FRAMES_IN_HAND_MAX:
-            return True
-        return sum(frame.bytes for frame in frames) >= limits.FRAMES_IN_HAND_BYTES_MAX
 
     def _propose_frame(self, raw: bytes) -> None:
         blocker = find_publish_blocker(self._log)
@@ -143,7 +142,7 @@ class PublishStream:
             )
         first = self._check_numbers(request)
         content = read_frame(request, memoryview(data)[start:end], first, self._body_bytes_max)
-        frame = _Frame(first, content, len(raw))
+        frame = _Frame(first, content, len(raw), self._confirmer)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         command = EnqueueFrame(
@@ -158,10 +157,9 @@ class PublishStream:
             sizes=content.own_sizes,
         )
         self._last = frame.last
-        frame.reply = self._log.begin(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
-        frame.reply.add_done_callback(note_outcome)
         self._frames.append(frame)
-        self._frame_arrived.set()
+        self._frames_bytes += frame.bytes
+        self._multiplexer.publish(command, frame.on_outcome)
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
@@ -179,38 +177,32 @@ class PublishStream:
         while frames or not self._is_read:
             rejected: list[RejectedMessages] = []
             confirmed = 0
-            while frames and frames[0].reply.done():
-                try:
-                    reply = self._reply_to(frames[0])
-                except (CallError, SyblineError):
+            while frames and (outcome := frames[0].outcome) is not None:
+                if isinstance(outcome, Rejected | SyblineError):
                     if confirmed:
                         break  # Confirm the stored messages before failing.
-                    raise
+                    raise self._error_for(outcome)
                 frame = frames.popleft()
-                rejected += frame.refusals(reply)
+                self._frames_bytes -= frame.bytes
+                rejected += frame.refusals(outcome)
                 confirmed = frame.last
             if confirmed:
                 self._confirmed = confirmed
-                self._has_room.set()
+                self._reader.wake()
                 await self._call.context.write(_encode(confirmed, rejected))
-            elif frames:
-                with suppress(SyblineError):  # `_reply_to` raises it.
-                    await frames[0].reply
             else:
-                self._frame_arrived.clear()
-                await self._frame_arrived.wait()
+                await self._confirmer.wait()
 
-    def _reply_to(self, frame: _Frame) -> AnyReply:
-        """Return the reply to a frame, or raise the error that ends the stream."""
-        reply = frame.reply.result()
-        if not isinstance(reply, Rejected):
-            return reply
-        if reply.reason is Reason.FRAME_MISSING and self._confirmed:
+    def _error_for(self, outcome: Rejected | SyblineError) -> Exception:
+        """Return the error that ends the stream."""
+        if isinstance(outcome, SyblineError):
+            return outcome.with_traceback(None)
+        if outcome.reason is Reason.FRAME_MISSING and self._confirmed:
             # This frame overtook the producer's first one, which was proposed again during a leader change. The cluster
             # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
             # could create duplicates.
-            reply = Rejected(reply.reason, values=(self._confirmed, *reply.values[1:]))
-        raise rejection_error(reply)
+            outcome = Rejected(outcome.reason, values=(self._confirmed, *outcome.values[1:]))
+        return rejection_error(outcome)
 
 
 def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
@@ -221,6 +213,8 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
 
 
 def _encode(confirmed: int, rejected: Sequence[RejectedMessages]) -> bytes:
+    if not rejected:
+        return _CONFIRMED_TAG + encode_varint(confirmed)
     return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, rejected)).SerializeToString()
 
 

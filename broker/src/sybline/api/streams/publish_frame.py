@@ -39,6 +39,7 @@ class FrameContent(Struct, frozen=True):
     """A parsed frame."""
 
     keys: tuple[str, ...]
+    messages: int
     rows: list[EnqueueRun]  # As received.
     refused: list[RejectedMessages]  # The invalid messages, in order. They are not proposed.
     runs: list[EnqueueRun]  # The valid messages, as they are stored.
@@ -75,7 +76,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     columns = NO_HEADERS
     if headers is not None:
         columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
-    return FrameContent(keys, rows, rejected, *join_rows(runs), bodies, columns)
+    return FrameContent(keys, sum([row.count for row in rows]), rows, rejected, *join_rows(runs), bodies, columns)
 
 
 def _check_keys(keys: Sequence[str]) -> None:

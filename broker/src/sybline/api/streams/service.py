@@ -17,11 +17,12 @@ from sybline.api.gate import Gate
 from sybline.api.streams.consume import ConsumeStream
 from sybline.api.streams.publish import PublishStream
 from sybline.api.waiters import LongCalls
+from sybline.delivery.consumers import Consumers
 from sybline.state_machine.accounts.outside import is_external
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
 _AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not end together.
-_Serve = Callable[[Call, asyncio.Event], Awaitable[None]]
+_Stream = PublishStream | ConsumeStream
 
 
 def longest_stream_s(age_s: float) -> float:
@@ -47,10 +48,11 @@ class StreamsService(grpc.GenericRpcHandler):
         self._gate = gate
         self._bodies = bodies
         self._long_calls = long_calls
+        self._consumers = Consumers(gate.multiplexer, parts.log, parts.machine, parts.clock)
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
         self._handlers = {
-            path: dispatcher.stream_handler(path, self._until_ended(serve))
-            for path, serve in (
+            path: dispatcher.stream_handler(path, self._until_ended(build))
+            for path, build in (
                 (f"/{STREAMS_SERVICE_NAME}/Publish", self._publish),
                 (f"/{STREAMS_SERVICE_NAME}/Consume", self._consume),
             )
@@ -60,27 +62,27 @@ class StreamsService(grpc.GenericRpcHandler):
         """Return the handler of a call, or None if it is for another service."""
         return self._handlers.get(handler_call_details.method)
 
-    def _until_ended(self, serve: _Serve) -> Callable[[Call], Awaitable[None]]:
+    def _until_ended(self, build: Callable[[Call], _Stream]) -> Callable[[Call], Awaitable[None]]:
         async def served(call: Call) -> None:
             if self._long_calls.has_ended:
                 text = "this member stops: open the stream on another one"
                 raise call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
-            with self._long_calls.opened(call.caller.user) as ending:
+            stream = build(call)
+            with self._long_calls.opened(call.caller.user, stream.end):
                 age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
                 if is_external(call.caller.consumer):  # The state machine does not know when its token expires.
                     left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
                     age_s = min(age_s, left_ms / 1000)
-                timer = asyncio.get_running_loop().call_later(age_s, ending.set)
+                timer = asyncio.get_running_loop().call_later(age_s, stream.end)
                 try:
-                    await serve(call, ending)
+                    await stream.serve()
                 finally:
                     timer.cancel()
 
         return served
 
-    async def _publish(self, call: Call, ending: asyncio.Event) -> None:
-        await PublishStream(self._parts, call).serve(ending)
+    def _publish(self, call: Call) -> PublishStream:
+        return PublishStream(self._parts, self._gate.multiplexer, call)
 
-    async def _consume(self, call: Call, ending: asyncio.Event) -> None:
-        with self._long_calls.consuming():
-            await ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls, call).serve(ending)
+    def _consume(self, call: Call) -> ConsumeStream:
+        return ConsumeStream(self._parts, self._gate, self._bodies, self._consumers, self._long_calls.consumers, call)

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueFrame, EnqueueRun, plain_runs
 from sybline.state_machine.headers import HeaderRows, join_headers
 from sybline.state_machine.versions import trimmed
@@ -97,8 +98,8 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
     Raises:
         UnknownFormat: the payload is not a command that this version knows.
     """
-    command = decode_command(payload)
-    if not isinstance(command, Enqueue):
+    command = messages_of(decode_command(payload))
+    if command is None:
         return None
     runs: list[EnqueueRun] = []
     bodies: list[memoryview] = []

@@ -221,8 +221,12 @@ class LeaderRoute:
         self._counters.forwarded_out += 1
         self._pending.append(payload)
         self._pending_bytes += len(payload)
-        self._group_commit.on_proposal(in_flight=0)
+        self.expect_proposal()
         return True
+
+    def expect_proposal(self) -> None:
+        """Count a caller for group commit. Its command is pending now, or `before_forward` will propose it."""
+        self._group_commit.on_proposal(in_flight=0)
 
     @property
     def is_lingering(self) -> bool:
@@ -238,14 +242,14 @@ class LeaderRoute:
         """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
         if self._group_commit.should_linger(now_s, in_flight=0):
             return
-        proposed = self._group_commit.waiting  # excludes piggybacked commands, which never arrive on their own
+        proposed = self._group_commit.waiting  # counts callers, not the batches that `before_forward` makes of them
         self._before_forward()
         pending = self._pending
         self.forget_commands()
         if pending and self.leader is not None:
             for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
-            self._group_commit.on_flush(proposed, now_s, in_flight=callers - proposed)
+            self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 
     def forget_commands(self) -> None:
         """Drop the lingering commands, because the leader or the connection changed. All are submitted again."""

@@ -85,7 +85,7 @@ class RaftNode(RaftCore):
 
         - `linger_s`: The longest linger time of `GroupCommit`.
         - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
-        - `before_append`: Called just before the queued proposals are appended (`Engine._add_piggybacked`). Commands
+        - `before_append`: Called just before the queued proposals are appended (`Engine._flush_sources`). Commands
           that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
         """
@@ -287,8 +287,12 @@ class RaftNode(RaftCore):
         elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
             rejected(Obstacle.TOO_MANY)
         else:
-            self.group_commit.on_proposal(in_flight=self._uncommitted)
+            self.expect_proposal()
             self.queue_command(payload, lambda _result, error: rejected(_obstacle_of(error)))
+
+    def expect_proposal(self) -> None:
+        """Count a caller for group commit. Its command is queued now, or `before_append` will propose it."""
+        self.group_commit.on_proposal(in_flight=self._uncommitted)
 
     @property
     def is_lingering(self) -> bool:
@@ -306,7 +310,7 @@ class RaftNode(RaftCore):
         in_flight = self._uncommitted
         if may_append and self.group_commit.should_linger(now_s, in_flight=in_flight):
             return
-        expected = self.group_commit.waiting  # excludes piggybacked commands, which never arrive on their own
+        expected = self.group_commit.waiting  # counts callers, not the batches that `before_append` makes of them
         if may_append:
             self._before_append()
         self.group_commit.end()

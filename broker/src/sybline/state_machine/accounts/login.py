@@ -2,14 +2,18 @@
 
 An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
 their session. The row is kept for as long as the leases may last; the session itself continues without it.
+
+A consume stream likewise gets its session with its first lease, so an idle consumer costs the log nothing (T-7).
 """
 
 from collections.abc import Iterable
+from heapq import nsmallest
+from typing import Final
 
 from sybline import limits
 from sybline.state_machine.access import authenticate, authorise
 from sybline.state_machine.accounts.outside import is_external
-from sybline.state_machine.accounts.sessions import Session, Sessions
+from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Caller,
@@ -25,6 +29,9 @@ from sybline.state_machine.queues import leasing
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply, SessionOpened
 from sybline.state_machine.state import State
 
+_SESSIONS_BEFORE_V3: Final = 10_000  # SESSIONS_PER_USER_MAX in state versions 1 and 2.
+_EVICTED_SHARE: Final = 100  # One session in this many is evicted at once, so that few logins pay for the scan.
+
 
 def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decision:
     """Decide Login: a new session, or a new token for the session that it resumes (S-1, S-6 to S-8)."""
@@ -33,17 +40,13 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         return Rejected(Reason.INVALID_LOGIN)
     _check_fresh(state, command)
     resumed = _resumable(state, command)
-    idle: Session | None = None
-    rejected = _check_session_limits(state.sessions, command.username) if resumed is None else None
-    if rejected is not None:
-        idle = _find_evictable(state, command.username) if state.version >= 2 else None
-        if idle is None:
-            return rejected
+    evicted = _make_room(state, command.username) if resumed is None else []
+    if isinstance(evicted, Rejected):
+        return evicted
 
     def change() -> AnyReply:
         sessions, now_ms = state.sessions, state.now_ms
-        if idle is not None:
-            end(state, (idle,))
+        end(state, evicted)
         expires_ms = now_ms + command.token_ms
         if resumed is None:
             session = sessions.open(command.username, command.consumer)
@@ -60,8 +63,33 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
 
 def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
-    """Decide GetMessages. The first lease of an external session creates its row in the session table."""
-    return _with_session_row(state, command, leasing.decide_checkout(state, meta, command))
+    """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
+    caller = command.caller
+    if command.login and state.sessions.get(caller.consumer) is None:
+        return _decide_first_checkout(state, command)
+    return _with_session_row(state, command, leasing.decide_checkout(state, command, caller))
+
+
+def _decide_first_checkout(state: State, command: Checkout) -> Decision:
+    """Decide the Checkout of a stream that has no session yet, on the authority of its client's login."""
+    caller, sessions = command.caller, state.sessions
+    login = Caller(caller.user, command.login)
+    decided = leasing.decide_checkout(state, command, login)
+    if isinstance(decided, Reply):
+        return decided
+    evicted = _make_room(state, caller.user)
+    if isinstance(evicted, Rejected):
+        return evicted
+
+    def change() -> AnyReply:
+        end(state, evicted)
+        record_use(state, login)
+        session = sessions.open(caller.user, caller.consumer)
+        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
+        sessions.accept(session, caller.consumer, state.now_ms + limits.STREAM_SESSION_MS, state.now_ms)
+        return decided()
+
+    return change
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
@@ -74,7 +102,7 @@ def _with_session_row(state: State, command: Checkout | Renew, decided: Decision
     if isinstance(decided, Reply) or not is_external(caller.consumer):
         return decided
     session = sessions.get(caller.consumer)
-    rejected = _check_session_limits(sessions, caller.user) if session is None else None
+    rejected = _check_session_limits(state, caller.user) if session is None else None
     if rejected is not None:
         return rejected
 
@@ -113,29 +141,40 @@ def _resumable(state: State, command: OpenSession) -> Session | None:
     return session
 
 
-def _check_session_limits(sessions: Sessions, user: str) -> Rejected | None:
-    if len(sessions) >= limits.SESSIONS_MAX:
+def _sessions_per_user(state: State) -> int:
+    most = limits.SESSIONS_PER_USER_MAX
+    return most if state.version >= 3 else min(most, _SESSIONS_BEFORE_V3)
+
+
+def _check_session_limits(state: State, user: str) -> Rejected | None:
+    if len(state.sessions) >= limits.SESSIONS_MAX:
         return Rejected(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
-    if sessions.count_of(user) >= limits.SESSIONS_PER_USER_MAX:
-        return Rejected(Reason.LIMIT, "sessions of a user", (limits.SESSIONS_PER_USER_MAX,))
+    if state.sessions.count_of(user) >= _sessions_per_user(state):
+        return Rejected(Reason.LIMIT, "sessions of a user", (_sessions_per_user(state),))
     return None
 
 
-def _find_evictable(state: State, user: str) -> Session | None:
-    """Return the session to evict: the least recently used one without leases.
+def _make_room(state: State, user: str) -> list[Session] | Rejected:
+    """Return the sessions to evict for a new one: at a limit, the least recently used ones without leases (S-8).
 
     Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
     rejected. If the evicted session is still in use, its program logs in again.
     """
+    rejected = _check_session_limits(state, user)
+    if rejected is None:
+        return []
+    if state.version < 2:
+        return rejected
     sessions = state.sessions
-    is_user_full = sessions.count_of(user) >= limits.SESSIONS_PER_USER_MAX
-    candidates = sessions.of_user(user) if is_user_full else sessions
+    candidates = sessions.of_user(user) if sessions.count_of(user) >= _sessions_per_user(state) else sessions
+    count = max(1, len(candidates) // _EVICTED_SHARE) if state.version >= 3 else 1
     free = (session for session in candidates if not _leases_anything(state, session.consumer))
-    return min(free, key=lambda session: session.used_ms, default=None)
+    return nsmallest(count, free, key=lambda session: session.used_ms) or rejected
 
 
 def _leases_anything(state: State, consumer: bytes) -> bool:
-    return any(queue.holdings[consumer].messages for queue in state.holders.get(consumer, {}).values())
+    queues = state.holders.get(consumer)
+    return queues is not None and any(queue.holdings[consumer].messages for queue in queues.values())
 
 
 def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Decision:

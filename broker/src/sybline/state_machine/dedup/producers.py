@@ -61,8 +61,10 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         """Record a frame that is applied now."""
         name = _name(user, producer)
         rejected: list[tuple[int, AnyReply]] = []
-        if name in self.rows:
-            rejected = self.rows.remove(name).refused
+        row = self.rows.get(name)
+        if row is not None:
+            rejected = row.refused
+            self.rows.move_to_end(name)
         elif len(self.rows) >= limits.PRODUCERS_MAX:
             self.rows.remove(next(iter(self.rows)))
         if not isinstance(reply, Enqueued):

@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import Table
-from sybline.state_machine.replies import AckResult, AnyReply, CheckedOut, Reason, Rejected
+from sybline.state_machine.replies import AckResult, AnyReply, CheckedOut, Reason, Rejected, Replies
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
@@ -72,6 +72,8 @@ class _ProcessReplies:
 
 
 def _weight(reply: AnyReply) -> int:
+    if isinstance(reply, Replies):
+        return sum(map(_weight, reply.replies))
     if isinstance(reply, CheckedOut):
         return 1 + len(reply.deliveries)
     if isinstance(reply, AckResult):

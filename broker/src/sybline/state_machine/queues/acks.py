@@ -73,7 +73,7 @@ class _Classification:
             else:
                 self._failed.append(AckFailure(part.position, part.messages, reason))
 
-    def decision(self, *, leased: _Step, former: _Step) -> Decision:
+    def decision(self, *, leased: _Step, former: _Step, is_final: bool = False) -> Decision:
         """Return the reply, or an effect that applies `leased` or `former` to each accepted range."""
         reply = AckResult(self._repeated + sum(n for _, n in self._named), tuple(self._failed))
         if not self._named:
@@ -87,7 +87,8 @@ class _Classification:
             for span in self.former:
                 queue.returned.remove(span)
                 former(span)
-            state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
+            if not is_final:
+                state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
             dead_letters.room_made(state, queue)
             return reply
 
@@ -106,7 +107,7 @@ def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
         queue.counters.settled += span.count
         queue.leave(span.key, span.count, span.size_bytes)
 
-    return classified.decision(leased=settle, former=settle)
+    return classified.decision(leased=settle, former=settle, is_final=command.is_final)
 
 
 def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:

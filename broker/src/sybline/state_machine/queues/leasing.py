@@ -6,15 +6,16 @@ failed attempt.
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final
 
 from sybline import limits
 from sybline.state_machine.access import authenticate, authorise, forbidden, may_consume
+from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Checkout, Renew
+from sybline.state_machine.commands import Caller, Checkout, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters
 from sybline.state_machine.queues.queue import Holding, Queue
@@ -27,6 +28,7 @@ from sybline.state_machine.state import State
 _ID_FIELD_BYTES: Final = 2 + limits.MESSAGE_ID_BYTES
 # The most bytes that an encoded message needs besides its body.
 _OVERHEAD_MAX: Final = limits.MESSAGE_ID_BYTES + 2 + 2 * (1 + 4)
+_CONSUMERS_BEFORE_V3: Final = 10_000  # CONSUMERS_PER_QUEUE_MAX in state versions 1 and 2.
 _SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in batches of a tenth of their number.
 
 
@@ -93,10 +95,10 @@ class _Plan:
         self.fresh: list[tuple[Run, int]] = []
 
 
-def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
-    """Decide GetMessages (L-1, L-2)."""
+def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> Decision:
+    """Decide GetMessages (L-1, L-2). `authenticated` is the caller, or the login that its session is opened for."""
     caller = command.caller
-    rejected = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
+    rejected = authorise(state, authenticated, Action.GET_MESSAGES, (command.queue,))
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)
@@ -112,9 +114,10 @@ def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
     plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
     if not (plan.renewed or plan.returned or plan.fresh):
         return CheckedOut(())
-    is_new = caller.consumer not in queue.holdings
-    if is_new and len(queue.holdings) >= limits.CONSUMERS_PER_QUEUE_MAX:
-        return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
+    if holding is None:
+        most = limits.CONSUMERS_PER_QUEUE_MAX if state.version >= 3 else _CONSUMERS_BEFORE_V3
+        if len(queue.holdings) >= most:
+            return Rejected(Reason.LIMIT, "consumers of a queue", (most,))
     return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 
@@ -168,11 +171,43 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        for span in queue.leased_ranges(holding):
-            queue.renew(span, span.count, _renewed_until(span, command.lease_ms, state.now_ms))
+        _renew(state, queue, holding, command.lease_ms)
         return Done()
 
     return change
+
+
+def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
+    """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
+    renewed = [
+        (queue, holding)
+        for session, queue, holding in holdings_of_process(state, command.process)
+        if command.first <= session.consumer <= command.last and session.live_until_ms > state.now_ms
+    ]
+    if not renewed:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        for queue, holding in renewed:
+            _renew(state, queue, holding, command.lease_ms)
+        return Done()
+
+    return change
+
+
+def holdings_of_process(state: State, process: bytes) -> Iterator[tuple[Session, Queue, Holding]]:
+    """Yield what the consumers of one member process lease, in no particular order."""
+    for consumer, queues in state.holders.items():
+        if consumer.endswith(process) and (session := state.sessions.get(consumer)) is not None:
+            for queue in queues.values():
+                holding = queue.holdings[consumer]
+                if holding.deadlines:
+                    yield session, queue, holding
+
+
+def _renew(state: State, queue: Queue, holding: Holding, lease_ms: int) -> None:
+    for span in queue.leased_ranges(holding):
+        queue.renew(span, span.count, _renewed_until(span, lease_ms, state.now_ms))
 
 
 def _fitting(queue: Queue, capacity: _Capacity, key: int, messages: int, size_bytes: int) -> int:

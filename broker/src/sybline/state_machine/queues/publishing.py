@@ -48,10 +48,16 @@ class _Load:
         self.bytes += body_bytes
 
 
+def action_of(command: Enqueue) -> Action:
+    """Return the permission that a publish needs."""
+    is_batch = command.batch or type(command) is EnqueueFrame
+    return Action.SUBMIT_BATCHED_MESSAGES if is_batch else Action.SUBMIT_MESSAGE
+
+
 def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     """Decide SubmitMessage and SubmitBatchedMessages; the order of the checks is P-1."""
     caller = command.caller
-    action = Action.SUBMIT_BATCHED_MESSAGES if command.batch else Action.SUBMIT_MESSAGE
+    action = action_of(command)
     rejected = authorise(state, caller, action, command.routing_keys)
     if rejected is not None:
         return rejected
@@ -144,7 +150,7 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[_Part]) ->
     stored_runs = 0
     for number in messages:
         key = command.routing_keys[number]
-        rejected = _check_key(state, command.caller, key)
+        rejected = check_key(state, command.caller, key, Action.SUBMIT_BATCHED_MESSAGES)
         queues = state.routing.keys.get(key) or ()
         stored_runs += runs[number] * len(queues)
         rejected = rejected or check_run_count(stored_runs)
@@ -175,7 +181,7 @@ def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _
     """Accept as many leading messages of a key as fit all its queues, and reject the rest."""
     stored = 0
     for messages, size_bytes in sizes:
-        fits = min(messages, *(_room(queue, load, size_bytes) for queue, load in loads.items()))
+        fits = min(messages, *(queue.room(size_bytes, load.messages, load.bytes) for queue, load in loads.items()))
         for load in loads.values():
             load.add(fits, fits * size_bytes)
         stored += fits
@@ -183,15 +189,6 @@ def _fill(sizes: Iterable[tuple[int, int]], number: int, loads: Mapping[Queue, _
             rejected = next(filter(None, (_full(queue, load, size_bytes) for queue, load in loads.items())))
             return KeyRejected(number, rejected, stored)
     raise AssertionError("all messages of the key have room")
-
-
-def _room(queue: Queue, load: _Load, size_bytes: int) -> int:
-    """Return how many messages of this size the queue can take besides the load."""
-    config = queue.config
-    room = config.size - queue.total - load.messages
-    if config.max_bytes and size_bytes:
-        room = min(room, (config.max_bytes - queue.bytes - load.bytes) // size_bytes)
-    return max(0, room)
 
 
 def _full(queue: Queue, load: _Load, size_bytes: int) -> Rejected | None:
@@ -217,8 +214,9 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
 
 
-def _check_key(state: State, caller: Caller, key: str) -> Rejected | None:
-    rejected = authorise(state, caller, Action.SUBMIT_BATCHED_MESSAGES, (key,))
+def check_key(state: State, caller: Caller, key: str, action: Action) -> Rejected | None:
+    """Return a rejection unless the key exists and the caller may publish to it and to all its queues."""
+    rejected = authorise(state, caller, action, (key,))
     if rejected is not None:
         return rejected
     queues = state.routing.keys.get(key)
@@ -226,7 +224,7 @@ def _check_key(state: State, caller: Caller, key: str) -> Rejected | None:
         return Rejected(Reason.KEY_NOT_FOUND, key, (key,))
     for queue in queues:
         if not may_produce(state, queue, caller.user):
-            return forbidden(Action.SUBMIT_BATCHED_MESSAGES, queue.name)
+            return forbidden(action, queue.name)
     return None
 
 
@@ -238,6 +236,15 @@ def check_run_count(runs: int) -> Rejected | None:
     if runs <= limits.PUBLISHED_RUNS_MAX:
         return None
     return Rejected(Reason.BATCH_TOO_MIXED, values=(runs, limits.PUBLISHED_RUNS_MAX))
+
+
+def count_messages(command: Enqueue) -> int:
+    """Return the number of messages in a publish. Raise ValueError unless its runs describe the bodies exactly."""
+    if isinstance(command, EnqueueFrame):
+        _read_parts(command)
+    else:
+        _check_runs(command)
+    return sum(run.count for run in command.runs)
 
 
 def _check_runs(command: Enqueue) -> None:
@@ -311,7 +318,7 @@ def _store_runs(
     state: State, meta: Meta, command: Enqueue, parts: Iterable[_Part], *, first: Mapping[int, int] = _ALL
 ) -> None:
     """Append the messages to the queues of their keys. `first` limits the count for some key numbers."""
-    position = meta.index * limits.BATCH_MESSAGES_MAX
+    position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     keys = state.routing.keys
     left = dict(first)
     for run, _, own_sizes in parts:

@@ -221,6 +221,14 @@ class Queue(Paged):
         """Messages in every state (Q-2)."""
         return self.fresh.messages + sum([spans.messages for spans in self.with_history])
 
+    def room(self, size_bytes: int, more_messages: int = 0, more_bytes: int = 0) -> int:
+        """Return how many messages of this size fit, after so many more messages and bytes."""
+        config = self.config
+        room = config.size - self.total - more_messages
+        if config.max_bytes and size_bytes:
+            room = min(room, (config.max_bytes - self.bytes - more_bytes) // size_bytes)
+        return max(0, room)
+
     def has_room(self, size_bytes: int) -> bool:
         """Return whether one more message fits."""
         config = self.config

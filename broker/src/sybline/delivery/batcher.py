@@ -1,0 +1,91 @@
+"""Packs the commands of many callers into log entries, and passes each reply back to its caller."""
+
+import asyncio
+import math
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from typing import Any, Final, TypeAlias
+
+from sybline import limits
+from sybline.errors import SyblineError
+from sybline.replication.interface import Add
+from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch
+from sybline.state_machine.replies import AnyReply, Replies
+
+Outcome: TypeAlias = AnyReply | SyblineError  # An error says whether the command may have been applied.
+OnOutcome: TypeAlias = Callable[[Outcome], None]  # It is called exactly once, and must be quick.
+
+# Applying an entry cannot be interrupted. A unit of weight is one run or range, about 10 us of work.
+BATCH_WEIGHT_MAX: Final = 2_000
+# A consumer reads the whole entry for one message of it.
+BATCH_BYTES_MAX: Final = 256 * limits.KIB
+# An entry has the shortest deadline of its commands. So commands share one only if their deadlines differ by less
+# than this factor, and an impatient caller cannot fail the others.
+_DEADLINE_FACTOR: Final = 1.25
+
+
+class _Batch:
+    __slots__ = ("bytes", "callbacks", "commands", "deadline_s", "weight")
+
+    def __init__(self, deadline_s: float) -> None:
+        self.commands: list[Any] = []
+        self.callbacks: list[OnOutcome] = []
+        self.deadline_s = deadline_s
+        self.weight = self.bytes = 0
+
+
+class Batcher:
+    """Collects commands of one kind until the next flush. Those with the same deadline keep their order."""
+
+    def __init__(self, kind: type[EnqueueBatch | ConsumerBatch]) -> None:
+        self._kind = kind
+        self._batches: list[_Batch] = []
+        self._open: dict[int, _Batch] = {}  # The last batch of each deadline class.
+
+    def add(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float, weight: int, size: int = 0) -> None:
+        """Add a command. If its weight or size in bytes exceeds that of a batch, it gets an entry of its own."""
+        deadline_class = _classify(deadline_s)
+        batch = self._open.get(deadline_class)
+        if batch is None or batch.weight + weight > BATCH_WEIGHT_MAX or batch.bytes + size > BATCH_BYTES_MAX:
+            batch = self._open[deadline_class] = _Batch(deadline_s)
+            self._batches.append(batch)
+        elif deadline_s < batch.deadline_s:
+            batch.deadline_s = deadline_s
+        batch.commands.append(command)
+        batch.callbacks.append(on_outcome)
+        batch.weight += weight
+        batch.bytes += size
+
+    def flush(self, add: Add, version: int) -> None:
+        """Propose all commands: in batches, or separately while the state version has none."""
+        batches, self._batches = self._batches, []
+        self._open.clear()
+        for batch in batches:
+            if len(batch.commands) > 1 and version >= self._kind.since:
+                forward(add(self._kind(tuple(batch.commands)), deadline_s=batch.deadline_s), batch.callbacks)
+            else:
+                for command, on_outcome in zip(batch.commands, batch.callbacks, strict=True):
+                    forward(add(command, deadline_s=batch.deadline_s), (on_outcome,))
+
+
+@lru_cache(maxsize=1)  # All streams have the same deadline.
+def _classify(deadline_s: float) -> int:
+    return math.floor(math.log(max(deadline_s, 1e-9), _DEADLINE_FACTOR))
+
+
+def forward(reply: "asyncio.Future[AnyReply]", callbacks: Sequence[OnOutcome]) -> None:
+    """Pass the outcome of a log entry to the callers of its commands."""
+    reply.add_done_callback(partial(_distribute, callbacks))
+
+
+def _distribute(callbacks: Sequence[OnOutcome], future: "asyncio.Future[AnyReply]") -> None:
+    if future.cancelled():  # The event loop is shutting down.
+        return
+    error = future.exception()
+    outcome = error if isinstance(error, SyblineError) else future.result()
+    if isinstance(outcome, Replies):
+        for on_outcome, reply in zip(callbacks, outcome.replies, strict=True):
+            on_outcome(reply)
+    else:
+        for on_outcome in callbacks:
+            on_outcome(outcome)

@@ -1,0 +1,287 @@
+"""One consumer of a queue: its credit, its leases, and its acks until they are committed (T-3 to T-5).
+
+Each consumer has a session of its own, so the log knows who holds which message. The adapter calls the methods, and is
+notified through `on_change` when there is something to send.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.multiplexer import Multiplexer
+from sybline.errors import NoLeader, Overloaded, SyblineError
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    Ack,
+    Caller,
+    Checkout,
+    CloseSession,
+    Discard,
+    Nack,
+    PositionRange,
+)
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Rejected
+
+LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
+LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
+RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
+_position = attrgetter("position")
+
+
+class ConsumerIdentity(NamedTuple):
+    """Who consumes from which queue."""
+
+    queue: str
+    login: Caller  # The client's session, which must stay valid.
+    holder: Caller  # The consumer's own session, which holds its leases.
+    has_session: bool  # If False, the first lease opens the holder's session.
+
+
+class _Settlement:
+    """The acks and nacks that were submitted in one flush."""
+
+    __slots__ = ("pending", "ranges", "retry_until_s", "tag")
+
+    def __init__(self, tag: int, commands: int, ranges: int) -> None:
+        self.tag = tag
+        self.pending = commands
+        self.ranges = ranges
+        self.retry_until_s = 0.0
+
+
+class Consumer:
+    """An open consumer. `Consumers.open` creates it."""
+
+    def __init__(
+        self,
+        multiplexer: Multiplexer,
+        machine: Callable[[], StateMachine],
+        clock: Clock,
+        identity: ConsumerIdentity,
+        on_change: Callable[[], None],
+    ) -> None:
+        """`on_change` is called after a lease, a commit of acks, a failure, or the start of draining."""
+        self._multiplexer = multiplexer
+        self._machine = machine
+        self._clock = clock
+        self.queue, self.login, self.holder, self._has_session = identity
+        self._on_change = on_change
+        self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
+        self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
+        self._is_leasing = True
+        # Credit and leases:
+        self.credit = 0  # Includes the credit that Checkouts in flight have reserved.
+        self.credit_bytes: int | None = None  # None means no limit.
+        self.unacked = 0
+        self._reserved = 0
+        self._has_asked = False
+        self._is_paused = False  # Its last Checkout was not applied.
+        self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
+        self._is_sending = False  # The bytes of the last lease are not yet deducted from the byte credit.
+        # Acks and nacks:
+        self.settled_tag = 0  # Everything up to this tag of `settle` is committed.
+        self.too_late = 0  # Messages that were acked or nacked after their lease was lost.
+        self.unsettled_ranges = 0  # Ranges whose ack or nack is not committed. The adapter bounds them.
+        self._tag = 0
+        self._acked: list[PositionRange] = []
+        self._others: list[Nack | Discard] = []
+        self._settlements: deque[_Settlement] = deque()
+
+    # --- credit and leases ---
+    def add_credit(self, messages: int, body_bytes: int = 0) -> None:
+        """Allow more deliveries. Bytes count only if `credit_bytes` was set before."""
+        self.credit += messages
+        if self.credit_bytes is not None:
+            self.credit_bytes += body_bytes
+        self._offer()
+
+    def take_lease(self) -> Sequence[Delivery]:
+        """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
+
+        A consumer with a lease that is not taken gets no other, so a client that stops reading stalls only itself.
+        """
+        if not self._leases:
+            return ()
+        deliveries = self._leases.popleft()
+        self._is_sending = True
+        self._offer()
+        return deliveries
+
+    def sent(self, body_bytes: int, missing: int) -> None:
+        """Account for a lease that was delivered, except for `missing` messages that were deleted meanwhile."""
+        self._is_sending = False
+        if missing or self.credit_bytes is not None:
+            self.unacked = max(0, self.unacked - missing)
+            self.add_credit(missing, -body_bytes)
+
+    def _offer(self) -> None:
+        if self.wants_more():
+            self._multiplexer.scheduler.offer(self.queue, self)
+
+    def wants_more(self) -> bool:
+        """Return whether another Checkout may be proposed now."""
+        if self.credit <= self._reserved or self._leases or self._is_paused or not self._is_leasing:
+            return False
+        # The remaining byte credit is known only after the last lease has been sent.
+        return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
+
+    def ask(self, messages: int) -> Checkout | None:
+        """Reserve credit for up to so many messages, and return the Checkout; see `Taker`."""
+        if not self.wants_more() or not self.check_access():
+            return None
+        amount = min(messages, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
+        self._reserved += amount
+        self._has_asked = True
+        bytes_max = LEASE_BYTES if self.credit_bytes is None else min(LEASE_BYTES, self.credit_bytes)
+        login = b"" if self._has_session else self.login.consumer
+        return Checkout(self.holder, self.queue, amount, bytes_max, LEASE_MS, login=login)
+
+    def on_lease(self, amount: int, outcome: Outcome) -> None:
+        """Take the outcome of a Checkout; see `Taker`."""
+        self._reserved -= amount
+        if type(outcome) is CheckedOut:
+            if outcome.deliveries:
+                messages = sum([each.count for each in outcome.deliveries])
+                self.credit -= messages
+                self.unacked += messages
+                self._has_session = True
+                self._leases.append(outcome.deliveries)
+            else:
+                self._offer()
+                if not self.is_draining:
+                    return
+        elif isinstance(outcome, NoLeader | Overloaded):
+            self._is_paused = True
+            asyncio.get_running_loop().call_later(RETRY_S, self._resume)
+        else:
+            self._fail(outcome)
+        self._on_change()
+
+    def _resume(self) -> None:
+        self._is_paused = False
+        self._offer()
+
+    def check_access(self) -> bool:
+        """Return whether the client's session is valid and may consume. If not, drain the consumer."""
+        if self._machine().authorise(self.login, Action.GET_MESSAGES, (self.queue,)) is None:
+            return True
+        self.drain()
+        return False
+
+    # --- acks and nacks ---
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+        """Ack, nack or reject messages. `settled_tag` reaches `tag`, which must increase, once that is committed."""
+        ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
+        messages = sum([each.count for each in ranges])
+        self.unacked = max(0, self.unacked - messages)
+        if not self._has_session:  # It has never held a message.
+            self.too_late += messages
+            self.settled_tag = tag
+            self._on_change()
+            return
+        if not (self._acked or self._others):
+            self._multiplexer.defer(self._submit_settlement)
+        self._tag = tag
+        self._acked += acked
+        self.unsettled_ranges += len(ranges)
+        if others:
+            self._others += others
+            self._multiplexer.request_flush()  # Another consumer may be waiting for these messages.
+
+    @property
+    def is_settled(self) -> bool:
+        """Return whether all acks and nacks are committed."""
+        return not self.unsettled_ranges
+
+    def _submit_settlement(self) -> None:
+        acked, self._acked = self._acked, []
+        commands: list[Ack | Nack | Discard] = [*self._others]
+        self._others.clear()
+        ranges = len(acked) + sum([len(each.ranges) for each in commands])
+        if acked:
+            is_final = self._machine().version >= Ack.fields_since["is_final"]
+            commands.insert(0, Ack(self.holder, self.queue, _merge(acked), True, is_final))
+        if commands:
+            settlement = _Settlement(self._tag, len(commands), ranges)
+            self._settlements.append(settlement)
+            for command in commands:
+                self._submit(settlement, command)
+
+    def _submit(self, settlement: _Settlement, command: Ack | Nack | Discard) -> None:
+        self._multiplexer.submit(command, partial(self._on_settled, settlement, command))
+
+    def _on_settled(self, settlement: _Settlement, command: Ack | Nack | Discard, outcome: Outcome) -> None:
+        if type(outcome) is AckResult:
+            if outcome.failed:
+                self.too_late += sum(each.count for each in outcome.failed)
+            settlement.pending -= 1
+            settlements = self._settlements
+            while settlements and not settlements[0].pending:
+                done = settlements.popleft()
+                self.settled_tag = done.tag
+                self.unsettled_ranges -= done.ranges
+        elif isinstance(outcome, NoLeader | Overloaded) and self._may_retry(settlement):
+            asyncio.get_running_loop().call_later(RETRY_S, self._submit, settlement, command)
+            return
+        else:
+            self._fail(outcome)
+        self._on_change()
+
+    def _may_retry(self, settlement: _Settlement) -> bool:
+        """Retry for one lease period. Otherwise every pause of the cluster would end all streams."""
+        now_s = self._clock.monotonic_s()
+        settlement.retry_until_s = settlement.retry_until_s or now_s + LEASE_MS / 1000
+        return now_s < settlement.retry_until_s
+
+    # --- the end ---
+    def stop_leasing(self) -> None:
+        """Propose no more Checkouts. Acks and nacks are still accepted."""
+        self._is_leasing = False
+        self._multiplexer.scheduler.withdraw(self.queue, self)
+
+    def drain(self) -> None:
+        """Stop leasing, and have the adapter ask its client to move to a new consumer."""
+        self._is_leasing, self.is_draining = False, True  # The scheduler drops it when its turn comes.
+        self._on_change()
+
+    @property
+    def is_drained(self) -> bool:
+        """Return whether it is draining, and no further message will be delivered."""
+        return self.is_draining and not self._reserved and not self._leases
+
+    def _fail(self, outcome: Outcome) -> None:
+        assert isinstance(outcome, Rejected | SyblineError), outcome
+        self.failure = self.failure or outcome
+        self.stop_leasing()
+
+    def close(self, on_closed: OnOutcome, *, is_broken: bool) -> None:
+        """Commit the pending acks and requeue the other messages. Only `Consumers.close` calls this."""
+        self.stop_leasing()
+        self._submit_settlement()
+        if self._has_session or self._has_asked:
+            self._multiplexer.submit(CloseSession(self.holder, is_broken), on_closed, weight=self.unacked)
+        else:
+            on_closed(Done(changed=False))
+
+
+def _merge(ranges: list[PositionRange]) -> tuple[PositionRange, ...]:
+    """Return the ranges sorted and disjoint. Adjacent ones are joined, but never across log entries."""
+    if len(ranges) == 1:
+        return (ranges[0],)
+    ranges.sort(key=_position)
+    merged: list[PositionRange] = []
+    start = end = ranges[0].position
+    for each in ranges:
+        position = each.position
+        if position > end or (position == end != start and not position % limits.BATCH_MESSAGES_MAX):
+            merged.append(PositionRange(start, end - start))
+            start = position
+        end = max(end, position + each.count)
+    return (*merged, PositionRange(start, end - start))

@@ -1,0 +1,165 @@
+"""The member as the one client of its log: what all connections bring between two flushes becomes a few entries.
+
+A flush proposes the publishes first, then the acks, then the leases. So a lease can take a message that is published in
+the same commit, and the credit of an ack is used at once.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.delivery.batcher import Batcher, OnOutcome, Outcome, forward
+from sybline.delivery.scheduler import LeaseScheduler
+from sybline.errors import SyblineError
+from sybline.replication.interface import Add, ReplicatedLog
+from sybline.state_machine import versions
+from sybline.state_machine.commands import (
+    Ack,
+    AnyCommand,
+    Checkout,
+    ConsumerBatch,
+    ConsumerCommand,
+    Discard,
+    Enqueue,
+    EnqueueBatch,
+    EnqueueFrame,
+    Nack,
+)
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import AnyReply
+
+ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
+_DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
+_PUBLISH_OVERHEAD_BYTES: Final = 128
+
+
+class Multiplexer:
+    """Batches the commands of this member's clients. It is the `CommandSource` of the log."""
+
+    def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock) -> None:
+        self._log = log
+        self._machine = machine
+        self._publishes = Batcher(EnqueueBatch)
+        self._commands = Batcher(ConsumerBatch)
+        self.scheduler = LeaseScheduler(machine, clock, self.request_flush)
+        self._queues_of: dict[str, tuple[str, ...]] = {}  # The routing keys that were published to since the flush.
+        self._deferred: list[Callable[[], None]] = []
+        self._linger: asyncio.TimerHandle | None = None
+        self._is_due = False  # Commands are about to enter the log.
+        self._is_flushing = False
+        self.consumers = 0  # The number of open consumers, with or without credit.
+        log.add_command_source(self)
+        log.on_applied(self.scheduler.scan, is_awaited=self._awaits_messages)
+
+    def _awaits_messages(self) -> bool:
+        """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
+        return self.consumers > 0 or self.scheduler.has_takers
+
+    # --- for adapters ---
+    def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
+        """Replicate a publish, after the earlier ones with the same deadline. `on_outcome` is never called inline."""
+        if self._waits_for_version(command, on_outcome, deadline_s):
+            return
+        weight = 1 + len(command.runs)
+        for run in command.runs:
+            key = command.routing_keys[run.key_number]
+            queues = self._queues_of.get(key)
+            if queues is None:
+                queues = self._queues_of[key] = self._machine().queues_of(key) or ()
+            weight += len(queues)
+            self.scheduler.expect(queues, run.count)
+        size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
+        if type(command) is EnqueueFrame:
+            size += len(command.sizes) + sum(map(len, command.headers.sets))
+        self._publishes.add(command, on_outcome, deadline_s, weight // 2, size)
+        self.request_flush()
+
+    def submit(
+        self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
+    ) -> None:
+        """Like `publish`, for a consumer's command. `weight` is the number of ranges that it affects without naming."""
+        if self._waits_for_version(command, on_outcome, deadline_s):
+            return
+        if type(command) is Checkout:
+            weight += command.amount
+        elif isinstance(command, Ack | Nack | Discard):
+            weight += len(command.ranges)
+        self._commands.add(command, on_outcome, deadline_s, 1 + weight)
+        self.request_flush()
+
+    async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
+        """Like `ReplicatedLog.propose`, for a call that waits. Only the commands of the message path are batched."""
+        reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        if isinstance(command, Enqueue):
+            self.publish(command, partial(resolve, reply), deadline_s)
+        elif isinstance(command, Checkout | Ack | Nack | Discard):
+            self.submit(command, partial(resolve, reply), deadline_s)
+        else:
+            return await self._log.propose(command, deadline_s=deadline_s)
+        del command  # A large one would stay in memory beside its encoded copy.
+        return unwrap(await reply)
+
+    def _waits_for_version(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
+        """Pass a command that the cluster does not support yet to the log, which waits briefly or rejects it."""
+        version = self._machine().version
+        if version >= versions.KNOWN or versions.needed_by(command) <= version:
+            return False
+        forward(self._log.begin(command, deadline_s=deadline_s), (on_outcome,))
+        return True
+
+    def defer(self, submit: Callable[[], None]) -> None:
+        """Call `submit` at the start of the next flush, at the latest after ACK_LINGER_S.
+
+        An application rarely waits for its acks, and a commit of their own costs every member as much as a publish.
+        """
+        self._deferred.append(submit)
+        if self._linger is None and not self._is_due:
+            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self._end_linger)
+
+    def _end_linger(self) -> None:
+        self._linger = None
+        if self._deferred:
+            self.request_flush()
+
+    def request_flush(self) -> None:
+        """Have the log call `flush` soon."""
+        if not self._is_flushing:
+            self._is_due = True
+            self._log.request_flush()
+
+    # --- for the log (CommandSource) ---
+    def proposed(self, command: AnyCommand) -> None:
+        """Observe a command that enters the log ahead of this member's next flush."""
+        self._is_due = True
+        self.scheduler.observe(command)
+
+    def flush(self, add: Add) -> None:
+        """Propose everything that was submitted, and lease what the waiting consumers can take."""
+        if not self._is_due:
+            return
+        self._is_due, self._is_flushing = False, True
+        deferred, self._deferred = self._deferred, []
+        for submit in deferred:
+            submit()
+        self.scheduler.distribute(self.submit)
+        self._is_flushing = False
+        self._queues_of.clear()
+        version = self._machine().version
+        self._publishes.flush(add, version)
+        self._commands.flush(add, version)
+
+
+def resolve(reply: "asyncio.Future[Outcome]", outcome: Outcome) -> None:
+    """Pass an outcome to a caller that waits for it, unless the caller has gone. Its command may still apply (C-4)."""
+    if not reply.done():
+        reply.set_result(outcome)
+
+
+def unwrap(outcome: Outcome) -> AnyReply:
+    """Return the reply, or raise the error."""
+    if isinstance(outcome, SyblineError):
+        raise outcome.with_traceback(None)  # All callers of a batch share it.
+    return outcome

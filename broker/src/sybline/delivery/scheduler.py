@@ -1,0 +1,189 @@
+"""Decides which of this member's waiting consumers lease how many messages.
+
+A consumer that learned of a message only when it is applied would need a second commit for its lease. So the messages
+that are about to enter the log count too, and their Checkouts follow them in the same commit. Log order makes this
+safe: a Checkout leases whatever is ready when it is applied. If it finds nothing, because the publish was rejected or
+another member was faster, its consumer keeps waiting, and asks again only when the state shows ready messages.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final, Protocol
+
+from sybline.clock import Clock
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.state_machine.commands import AnyCommand, Checkout, ConsumerBatch, Enqueue, EnqueueBatch
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import Reason, Rejected
+
+_QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
+_SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
+
+
+class Taker(Protocol):
+    """A consumer that waits for messages of one queue."""
+
+    def ask(self, messages: int) -> Checkout | None:
+        """Return a Checkout for its share of so many messages, or None if it can take none now."""
+
+    def wants_more(self) -> bool:
+        """Return whether it can take further messages while its Checkouts are in flight."""
+
+    def on_lease(self, amount: int, outcome: Outcome) -> None:
+        """Take the outcome of a Checkout for `amount` messages. The amount is 0 if the queue was deleted."""
+
+
+class _Demand:
+    """The consumers that wait for one queue."""
+
+    __slots__ = ("claimed", "queue", "takers")
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
+        self.claimed = 0  # Ready messages that Checkouts in flight have asked for.
+
+
+class LeaseScheduler:
+    """Shares the messages of each queue among the waiting consumers, round-robin."""
+
+    def __init__(self, machine: Callable[[], StateMachine], clock: Clock, request_flush: Callable[[], None]) -> None:
+        self._machine = machine
+        self._clock = clock
+        self._request_flush = request_flush
+        self._demands: dict[str, _Demand] = {}  # Each has takers or claims.
+        # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
+        self._due: dict[str, int] = {}
+        self._next_scan_s = 0.0
+        self._is_scan_scheduled = False
+
+    @property
+    def has_takers(self) -> bool:
+        """Return whether any consumer waits."""
+        return bool(self._demands)
+
+    def count_takers(self, queue: str) -> int:
+        """Return how many consumers wait for a queue."""
+        demand = self._demands.get(queue)
+        return 0 if demand is None else len(demand.takers)
+
+    def offer(self, queue: str, taker: Taker) -> None:
+        """Ask the taker when messages are available, until it wants no more or is withdrawn."""
+        demand = self._demands.get(queue)
+        if demand is None:
+            demand = self._demands[queue] = _Demand(queue)
+        demand.takers[taker] = None
+        self._check(demand, self._machine())
+
+    def withdraw(self, queue: str, taker: Taker) -> None:
+        """Stop asking the taker. It still gets the outcomes of its Checkouts in flight."""
+        demand = self._demands.get(queue)
+        if demand is not None:
+            demand.takers.pop(taker, None)
+            self._drop_if_idle(demand)
+
+    def _drop_if_idle(self, demand: _Demand) -> None:
+        if not demand.takers and not demand.claimed:
+            del self._demands[demand.queue]
+
+    # --- messages that are ready ---
+    def scan(self) -> None:
+        """Request a flush if an awaited queue has ready messages. The log calls this after it has applied entries."""
+        if len(self._demands) <= _QUICK_SCAN_QUEUES:
+            self._scan_all()
+        elif not self._is_scan_scheduled:
+            began_s = self._clock.monotonic_s()
+            if began_s < self._next_scan_s:
+                self._is_scan_scheduled = True
+                asyncio.get_running_loop().call_later(self._next_scan_s - began_s, self._run_scheduled_scan)
+                return
+            self._scan_all()
+            ended_s = self._clock.monotonic_s()
+            self._next_scan_s = ended_s + _SCAN_PAUSE_FACTOR * (ended_s - began_s)
+
+    def _run_scheduled_scan(self) -> None:
+        self._is_scan_scheduled = False
+        self._next_scan_s = 0.0
+        self.scan()
+
+    def _scan_all(self) -> None:
+        machine = self._machine()
+        for demand in self._demands.values():
+            if demand.takers:
+                self._check(demand, machine)
+
+    def _check(self, demand: _Demand, machine: StateMachine) -> None:
+        ready = machine.ready_messages(demand.queue)
+        if ready is None or ready > demand.claimed:
+            self._due.setdefault(demand.queue, 0)
+            self._request_flush()
+
+    # --- messages that are about to enter the log ---
+    def expect(self, queues: Iterable[str], messages: int) -> None:
+        """Count messages that these queues gain ahead of the next flush, or lose if the number is negative."""
+        for queue in queues:
+            if queue in self._demands:
+                self._due[queue] = self._due.get(queue, 0) + messages
+
+    def observe(self, command: AnyCommand) -> None:
+        """Count what another caller's command publishes or leases ahead of the next flush."""
+        if not self._demands:
+            return
+        published: dict[str, int] = {}
+        for each in command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else (command,):
+            if isinstance(each, Enqueue):
+                keys = each.routing_keys
+                for run in each.runs:
+                    if 0 <= run.key_number < len(keys):  # A peer's command is not validated yet.
+                        key = keys[run.key_number]
+                        published[key] = published.get(key, 0) + run.count
+            elif type(each) is Checkout:
+                self.expect((each.queue,), -each.amount)
+        machine = self._machine()
+        for key, messages in published.items():
+            self.expect(machine.queues_of(key) or (), messages)
+
+    # --- leasing ---
+    def distribute(self, submit: Callable[[Checkout, OnOutcome], None]) -> None:
+        """Submit the Checkouts of this flush."""
+        due, self._due = self._due, {}
+        machine = self._machine()
+        for queue, coming in due.items():
+            demand = self._demands.get(queue)
+            if demand is None:
+                continue
+            ready = machine.ready_messages(queue)
+            if ready is not None:
+                self._share(demand, max(0, ready - demand.claimed), coming, submit)
+            while ready is None and demand.takers:
+                demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, queue))
+            if self._demands.get(queue) is demand:
+                self._drop_if_idle(demand)
+
+    def _share(self, demand: _Demand, ready: int, coming: int, submit: Callable[[Checkout, OnOutcome], None]) -> None:
+        """Give each taker an equal share, and move those that get one to the end of the line."""
+        takers, messages = demand.takers, ready + coming
+        for waiting in range(len(takers), 0, -1):
+            if messages <= 0:
+                return
+            taker, _ = takers.popitem(last=False)
+            checkout = taker.ask(-(-messages // waiting))
+            if checkout is None:
+                continue
+            claim = min(checkout.amount, ready)
+            ready -= claim
+            messages -= checkout.amount
+            demand.claimed += claim
+            submit(checkout, partial(self._on_lease, demand, claim, taker, checkout.amount))
+            if taker.wants_more():
+                takers[taker] = None
+
+    def _on_lease(self, demand: _Demand, claim: int, taker: Taker, amount: int, outcome: Outcome) -> None:
+        if claim:
+            demand.claimed -= claim
+            if demand.takers:
+                self._check(demand, self._machine())
+            self._drop_if_idle(demand)
+        taker.on_lease(amount, outcome)

@@ -1,0 +1,195 @@
+"""Batches of many callers' commands, sessions of streams, and the renewal of a member's leases (ADR-0015)."""
+
+from typing import get_args
+
+import pytest
+from msgspec.structs import replace
+
+from sybline import limits
+from sybline.state_machine.batches import messages_of
+from sybline.state_machine.commands import (
+    Ack,
+    Caller,
+    Checkout,
+    CloseSession,
+    ConsumerBatch,
+    ConsumerCommand,
+    EndSessions,
+    Enqueue,
+    EnqueueBatch,
+    EnqueueFrame,
+    EnqueueRun,
+    RenewAll,
+    plain_runs,
+)
+from sybline.state_machine.headers import HeaderRows, join_headers
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason, Rejected, Replies
+from tests.support.command_log import build_log
+from tests.support.replicas import Replicas, batch, frame, positions_of, ranges_of
+
+PROCESS = b"process1"
+LEASE_MS = 15_000
+
+
+@pytest.fixture
+def replicas() -> Replicas:
+    replicas = Replicas()
+    replicas.declare("q", size=4)
+    return replicas
+
+
+def stream_of(login: Caller, name: str, process: bytes = PROCESS) -> Caller:
+    return Caller(login.user, name.encode().ljust(8) + process)
+
+
+def first_lease(stream: Caller, login: Caller, amount: int = 1) -> Checkout:
+    return Checkout(stream, "q", amount, limits.MIB, LEASE_MS, login=login.consumer)
+
+
+@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 13))])
+def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed: int) -> None:
+    batched, single = StateMachine(), StateMachine()
+    for numbered, command in build_log(seed, 600):
+        meta = replace(numbered, origin=0)
+        reply = batched.apply(meta, command)
+        if not isinstance(command, EnqueueBatch | ConsumerBatch):
+            single.apply(meta, command)
+            continue
+        number, expected = 0, []
+        for each in command.commands:
+            expected.append(single.apply(replace(meta, first_number=number), each))
+            number += sum(run.count for run in each.runs) if isinstance(each, Enqueue) else 0
+        assert reply == Replies(tuple(expected)), f"seed {seed}, entry {meta.index}"
+        assert batched.dump() == single.dump(), f"seed {seed}, entry {meta.index}"
+    batched.check_invariants()
+
+
+def test_a_rejected_publish_fails_no_other_one_of_its_batch(replicas: Replicas) -> None:
+    root, reader, gone = replicas.root, replicas.user("ann", "CONSUMER"), replicas.session("gone")
+    replicas.logout(gone)
+    one = ("q", b"1")
+    commands = (
+        batch(root, one),
+        batch(reader, one),
+        batch(gone, one),
+        frame(root, ("nowhere", b"1")),
+        frame(root, one, producer=b"p", sequence=1),
+        frame(root, one, producer=b"p", sequence=1),
+        frame(root, one, producer=b"p", sequence=3, after=2),
+        batch(root, one, one, one),
+        batch(root, one),
+    )
+    replies = replicas.apply(EnqueueBatch(commands)).replies
+    stored = Enqueued(replicas.index)
+    assert [reply.reason if isinstance(reply, Rejected) else type(reply) for reply in replies] == [
+        Enqueued,
+        Reason.FORBIDDEN,
+        Reason.UNAUTHENTICATED,
+        PartlyEnqueued,
+        Enqueued,
+        Enqueued,
+        Reason.FRAME_MISSING,
+        Reason.QUEUE_FULL,
+        Enqueued,
+    ]
+    assert (replies[4], replies[5]) == (stored, Enqueued(0, duplicate=True))
+    first = stored.index * limits.BATCH_MESSAGES_MAX
+    assert replicas.fetch(root, "q") == [first, first + 4, first + 10]
+
+
+def test_a_batch_whose_runs_do_not_describe_its_bodies_stores_nothing(replicas: Replicas) -> None:
+    good = batch(replicas.root, ("q", b"1"))
+    reply = replicas.apply(EnqueueBatch((good, replace(good, runs=(EnqueueRun(0, 2, 1),)))))
+    assert (reply, replicas.stats("q").ready) == (Rejected(Reason.INTERNAL, "ValueError"), 0)
+
+
+def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(replicas: Replicas) -> None:
+    root = replicas.root
+    mixed = frame(root, ("b", b"22"), ("b", b"333"), headers=join_headers([(1, b"x"), (1, b"y")]))
+    nothing = EnqueueFrame(root, ("c",), (), b"")
+    messages = messages_of(EnqueueBatch((batch(root, ("a", b"1")), mixed, nothing, batch(root, ("a", b"4444")))))
+    runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in plain_runs(messages)]
+    assert (runs, bytes(messages.bodies)) == ([("a", 1), ("b", 2), ("b", 3), ("a", 4)], b"1223334444")
+    assert list(HeaderRows(messages.headers).of(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
+
+
+def test_commands_in_a_batch_have_no_field_of_a_later_version_than_the_batch() -> None:
+    """They are written with all their fields. A later field needs a new kind of batch, or trimming inside it."""
+    for kind in (Enqueue, EnqueueFrame, *get_args(ConsumerCommand)):
+        assert max(kind.fields_since.values(), default=kind.since) <= min(EnqueueBatch.since, ConsumerBatch.since)
+
+
+# --- sessions of streams ---
+def test_a_stream_gets_its_session_with_its_first_message(replicas: Replicas) -> None:
+    stream, before = stream_of(replicas.root, "one"), replicas.machine.session_count()
+    assert positions_of(replicas.apply(first_lease(stream, replicas.root))) == []
+    assert replicas.machine.session_count() == before
+    published = replicas.publish("q", 2)
+    assert positions_of(replicas.apply(first_lease(stream, replicas.root))) == published[:1]
+    assert positions_of(replicas.apply(first_lease(stream, replicas.root))) == published[1:]
+    assert replicas.machine.session_count() == before + 1
+    replicas.apply(EndSessions(replicas.root, "root", stream.consumer))
+    assert replicas.counts("q")[:2] == (2, 0)
+
+
+def test_a_stream_gets_no_session_once_its_login_has_ended(replicas: Replicas) -> None:
+    replicas.publish("q")
+    login = replicas.session("pod")
+    replicas.logout(login)
+    assert replicas.apply(first_lease(stream_of(login, "one"), login)) == Rejected(Reason.UNAUTHENTICATED)
+
+
+def test_a_stream_gets_no_session_on_the_login_of_another_user(replicas: Replicas) -> None:
+    replicas.publish("q")
+    ann = replicas.user("ann", "CONSUMER")
+    assert replicas.apply(first_lease(stream_of(replicas.root, "one"), ann)) == Rejected(Reason.UNAUTHENTICATED)
+
+
+def test_a_consumer_cannot_ack_the_message_of_another_one_in_its_batch(replicas: Replicas) -> None:
+    root, published = replicas.root, replicas.publish("q", 2)
+    one, other = stream_of(root, "one"), stream_of(root, "other")
+    ack = Ack(other, "q", ranges_of(published), True, is_final=True)
+    reply = replicas.apply(ConsumerBatch((first_lease(one, root), first_lease(other, root), ack))).replies[2]
+    assert isinstance(reply, AckResult)
+    assert (reply.settled, [(each.position, each.reason) for each in reply.failed]) == (
+        1,
+        [(published[0], Reason.LEASE_LOST)],
+    )
+
+
+def test_a_broken_stream_fails_only_its_own_message(replicas: Replicas) -> None:
+    root = replicas.root
+    replicas.publish("q", 2)
+    poisoned, healthy = stream_of(root, "one"), stream_of(root, "other")
+    replicas.apply(ConsumerBatch((first_lease(poisoned, root), first_lease(healthy, root))))
+    replicas.apply(ConsumerBatch((CloseSession(poisoned, is_broken=True), CloseSession(healthy))))
+    assert [each.delivery_count for each in replicas.machine.peek("q", 0)] == [1, 0]
+
+
+def test_one_command_renews_the_leases_of_one_process_between_two_ids(replicas: Replicas) -> None:
+    root = replicas.root
+    replicas.publish("q", 4)
+    streams = [stream_of(root, "a"), stream_of(root, "b"), stream_of(root, "b", b"process2"), stream_of(root, "c")]
+    replicas.apply(ConsumerBatch(tuple(first_lease(stream, root) for stream in streams)))
+    assert dict(replicas.machine.leases_of_process(b"process2")) == {streams[2]: 1}
+    replicas.tick(LEASE_MS - 1)
+    assert replicas.apply(RenewAll(PROCESS, streams[0].consumer, streams[1].consumer + b"z", LEASE_MS)) == Done()
+    replicas.tick(LEASE_MS - 1)
+    assert [each.holder for each in replicas.machine.peek("q", 0)] == [each.consumer for each in streams[:2]] + [
+        b""
+    ] * 2
+    replicas.tick(1)
+    assert replicas.stats("q").leased == 0
+
+
+@pytest.mark.parametrize(("version", "evicted"), [(2, 1), (3, 2)])
+@pytest.mark.slow
+def test_a_login_at_the_limit_evicts_a_hundredth_of_the_sessions(
+    monkeypatch: pytest.MonkeyPatch, version: int, evicted: int
+) -> None:
+    monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 200)
+    replicas = Replicas(version=version)
+    for number in range(200):
+        replicas.session(f"pod-{number}")
+    assert replicas.machine.session_count() == 201 - evicted
