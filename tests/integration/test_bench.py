@@ -41,6 +41,7 @@ async def test_each_measurement_tells_its_figures_and_leaves_no_queue(cluster: C
         (("publish", "--count", "300", "--no-wait"), 300, 1024, False),
         (("consume", "--count", "3000", "--consumers", "2"), 3_000, 1024, False),
         (("latency", "--count", "200", "--rate", "1000", "--consumers", "2"), 200, 1024, True),
+        (("fleet", "--count", "400", "--producers", "40", "--consumers", "6", "--queues", "3"), 400, 1024, True),
     ):
         told = json.loads(await end(await start(cluster, *arguments, "--output", "json")))
         assert (told["action"], told["messages"], told["bytes"]) == (arguments[0], messages, messages * size)
@@ -48,6 +49,7 @@ async def test_each_measurement_tells_its_figures_and_leaves_no_queue(cluster: C
         rounded_off = rate * 0.0005 + seconds * 0.05  # the two are printed with three digits, and with one
         assert rate * seconds == pytest.approx(messages, abs=1.1 * rounded_off)
         assert ("p50_ms" in told) == is_timed
+        assert (told.get("client_cores", 0) > 0) == (arguments[0] == "fleet")
         if is_timed:
             assert 0 < told["p50_ms"] <= told["p99_ms"] <= told["max_ms"] < 1000 * HANG_S
     assert await queues(cluster) == []

@@ -4,8 +4,9 @@ import random
 
 import pytest
 
-from sybline.cli.bench.figures import Latencies
+from sybline.cli.bench.figures import Figures, Latencies
 from sybline.cli.main import main
+from tests.support.ports import free_port
 
 
 def test_percentiles_are_right_within_a_hundredth() -> None:
@@ -29,6 +30,7 @@ def test_percentiles_are_right_within_a_hundredth() -> None:
         (["latency", "--size", "7"], "--size: '7' is not allowed; allowed: a whole number from 8"),
         (["publish", "--count", "5", "--seconds", "5"], "--seconds: not allowed with argument --count"),
         (["publish", "--no-wait", "--in-flight", "5"], "--in-flight: not allowed with argument --no-wait"),
+        (["fleet", "--prefetch", "0"], "--prefetch: '0' is not allowed; allowed: a whole number from 1"),
         (["consume", "--producers", "2"], "unrecognized arguments: --producers 2"),
     ],
 )
@@ -37,3 +39,18 @@ def test_wrong_arguments_are_named(arguments: list[str], told: str, capsys: pyte
         main(["bench", *arguments])
     assert ended.value.code == 2
     assert told in capsys.readouterr().err
+
+
+def test_a_fleet_needs_a_consumer_for_each_queue(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("SYB_PASSWORD", "unused")
+    assert main(["bench", "fleet", "--queues", "51", "--server", f"127.0.0.1:{free_port()}"]) == 2
+    assert "--queues 51 needs at least as many consumers, but --consumers is 50" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("cores", "is_advised"), [(0.3, False), (0.95, True)])
+def test_a_fleet_says_when_the_benchmark_itself_is_the_bottleneck(cores: float, is_advised: bool) -> None:
+    shown = Figures("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
+    assert f"this process used {cores:.2f} cores" in shown
+    assert ("run several at once" in shown) == is_advised

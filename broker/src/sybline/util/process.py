@@ -1,7 +1,7 @@
 """Process-wide resources: the open file limit, memory usage, and tuning of the garbage collector and malloc.
 
 Only `app` changes them, once each: it raises the file limit before anything is opened, and tunes memory after the
-member is built.
+member is built. `sybline bench` raises its own file limit too.
 """
 
 import ctypes

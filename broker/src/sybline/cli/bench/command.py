@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.cli.arguments import add_command, add_group, seconds, whole_number
-from sybline.cli.bench.figures import TIME_BYTES
-from sybline.cli.connection import add_connection_arguments
+from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
+from sybline.cli.connection import UsageError, add_connection_arguments
 from sybline.cli.runner import run_client
 from sybline.client.access import Access
 
@@ -15,38 +15,41 @@ _CONNECTIONS_MAX: Final = 1_000
 _IN_FLIGHT_MAX: Final = 100_000
 _MESSAGES_MAX: Final = 10**9
 _RATE_MAX: Final = 10**7
+_PREFETCH: Final = 1_000  # except in a fleet
+_PREFETCH_MAX: Final = 10_000
+_OWN_FILES: Final = 32  # open files besides the connections
 
 _EXAMPLES: Final = """\
 examples:
+  sybline bench fleet --queues 20                       200 producers and 50 consumers, one message at a time
+  sybline bench fleet --rate 1000 --prefetch 1          their latency at a fixed rate
   sybline bench publish --producers 8 --in-flight 1     eight producers that wait for each confirm
   sybline bench publish --no-wait --size 100,1024,9000  one that does not wait, with three sizes in turn
   sybline bench consume --count 200000 --consumers 4    consume and ack a backlog
   sybline bench latency --rate 500 --output json        end-to-end latency
 
-The benchmark creates its own queue and deletes it at the end. Until then the messages use disk space on all members. If
-it is killed, the queue stays: `sybline queues list sybline-bench` shows it. Ctrl-C ends the run and prints the results.
+The benchmark creates its own queues and deletes them at the end. Until then the messages use disk space on all members.
+If it is killed, they stay: `sybline queues list sybline-bench` shows them. Ctrl-C ends the run and prints the results.
 All producers and consumers share one process and so one CPU core: run several commands at once to saturate a cluster.
-Exit status 0: success; 1: failure, or the queue is left behind; 2: invalid arguments.
+Exit status 0: success; 1: failure, or a queue is left behind; 2: invalid arguments.
 """
 
 
 def add_to(commands: Any) -> None:
     """Register the commands."""
     actions = add_group(commands, "bench", "measure the throughput and latency of a cluster", _EXAMPLES)
+    _add_fleet(actions)
+
     parser = _add_action(actions, "publish", "measure publish throughput and confirm latency")
     waiting = parser.add_mutually_exclusive_group()
-    _add_producers(parser, waiting)
+    _add_connections(parser, "producers")
+    _add_in_flight(waiting)
     waiting.add_argument("--no-wait", action="store_true", help="do not wait for confirms; measures throughput only")
     _add_end(parser)
-    parser.add_argument(
-        "--rate",
-        type=whole_number(1, _RATE_MAX),
-        metavar="N",
-        help="total messages per second (default: unlimited)",
-    )
+    _add_rate(parser)
 
     parser = _add_action(actions, "consume", "publish a backlog, then measure consume throughput")
-    _add_consumers(parser)
+    _add_connections(parser, "consumers")
     parser.add_argument(
         "--count",
         type=whole_number(1, _MESSAGES_MAX),
@@ -56,23 +59,40 @@ def add_to(commands: Any) -> None:
     )
 
     parser = _add_action(actions, "latency", "measure end-to-end latency")
-    _add_producers(parser, parser)
-    _add_consumers(parser)
+    _add_connections(parser, "producers")
+    _add_in_flight(parser)
+    _add_connections(parser, "consumers")
     _add_end(parser)
+    _add_rate(parser, default=500)
+
+
+def _add_fleet(actions: Any) -> None:
+    parser = _add_action(actions, "fleet", "measure many connections that each handle one message at a time")
+    _add_connections(parser, "producers", default=200)
+    _add_connections(parser, "consumers", default=50)
     parser.add_argument(
-        "--rate",
-        type=whole_number(1, _RATE_MAX),
-        default=500,
+        "--queues",
+        type=whole_number(1, _CONNECTIONS_MAX),
+        default=1,
         metavar="N",
-        help="total messages per second (default: %(default)s)",
+        help="number of queues, over which producers and consumers are spread (default: %(default)s)",
     )
+    parser.add_argument(
+        "--prefetch",
+        type=whole_number(1, _PREFETCH_MAX),
+        default=10,
+        metavar="N",
+        help="maximum unacked messages per consumer (default: %(default)s)",
+    )
+    _add_end(parser)
+    _add_rate(parser)
 
 
 def _add_action(actions: Any, name: str, text: str) -> Any:
     parser = add_command(actions, name, text, examples=_EXAMPLES)
     parser.add_argument(
         "--size",
-        type=_sizes(first=TIME_BYTES if name == "latency" else 1),
+        type=_sizes(first=TIME_BYTES if name in END_TO_END else 1),
         default=(1024,),
         metavar="BYTES[,BYTES…]",
         help="message sizes, used in turn (default: 1024)",
@@ -87,19 +107,22 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
     parser.set_defaults(
         run=run, action=name, rate=None, no_wait=False, producers=0, consumers=0, seconds=None, count=None
     )
+    parser.set_defaults(queues=1, prefetch=_PREFETCH, in_flight=1)
     return parser
 
 
-def _add_producers(parser: Any, waiting: Any) -> None:
-    """Add the producer arguments. `waiting` is the group that gets --in-flight."""
+def _add_connections(parser: Any, name: str, *, default: int = 1) -> None:
     parser.add_argument(
-        "--producers",
+        f"--{name}",
         type=whole_number(1, _CONNECTIONS_MAX),
-        default=1,
+        default=default,
         metavar="N",
-        help="number of producers, each with its own connection (default: 1)",
+        help=f"number of {name}, each with its own connection (default: %(default)s)",
     )
-    waiting.add_argument(
+
+
+def _add_in_flight(parser: Any) -> None:
+    parser.add_argument(
         "--in-flight",
         type=whole_number(1, _IN_FLIGHT_MAX),
         default=100,
@@ -108,13 +131,13 @@ def _add_producers(parser: Any, waiting: Any) -> None:
     )
 
 
-def _add_consumers(parser: Any) -> None:
+def _add_rate(parser: Any, *, default: int | None = None) -> None:
     parser.add_argument(
-        "--consumers",
-        type=whole_number(1, _CONNECTIONS_MAX),
-        default=1,
+        "--rate",
+        type=whole_number(1, _RATE_MAX),
+        default=default,
         metavar="N",
-        help="number of consumers, each with its own connection (default: 1)",
+        help=f"total messages per second (default: {default or 'unlimited'})",
     )
 
 
@@ -142,6 +165,13 @@ def run(arguments: argparse.Namespace) -> int:
 def _run(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.bench.run import Bench
     from sybline.cli.signals import run_until_stopped
+    from sybline.util.process import raise_open_files_limit
 
+    for name in ("producers", "consumers"):
+        if 0 < (count := getattr(arguments, name)) < arguments.queues:
+            raise UsageError(f"--queues {arguments.queues} needs at least as many {name}, but --{name} is {count}")
+    connections, files_max = arguments.producers + arguments.consumers, raise_open_files_limit()
+    if connections + _OWN_FILES > files_max:
+        raise UsageError(f"{connections} connections need a higher limit of open files than {files_max} (ulimit -n)")
     bench = Bench(arguments, access)
     return run_until_stopped(bench.run(), end_early=bench.end_early)

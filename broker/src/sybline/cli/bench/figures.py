@@ -6,10 +6,12 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-TIME_BYTES: Final = 8  # size of the timestamp at the start of a `bench latency` message
+END_TO_END: Final = ("fleet", "latency")  # the actions that measure from publish to receive
+TIME_BYTES: Final = 8  # size of the timestamp at the start of their messages
 _STEP: Final = math.log(1.01)  # buckets are 1 % wide, so a long run takes no more memory than a short one
 _SHORTEST_S: Final = 1e-6
 _PERCENTILES: Final = (50, 90, 99, 99.9)
+_BUSY_CORES: Final = 0.8  # from here on, the benchmark's own event loop is probably the bottleneck
 _BAR: Final = 50  # characters
 _MIB: Final = 1 << 20
 
@@ -61,6 +63,7 @@ class Figures:
     bytes: int = 0
     seconds: float = 0.0
     latencies: Latencies = field(default_factory=Latencies)
+    client_cores: float | None = None  # the CPU that the benchmark itself used; only a fleet reports it
 
     def count(self, size: int) -> None:
         """Count a message."""
@@ -84,6 +87,8 @@ class Figures:
             for percent in _PERCENTILES:
                 figures[f"p{percent:g}_ms"] = round(self.latencies.percentile_s(percent) * 1000, 3)
             figures["max_ms"] = round(self.latencies.longest_s * 1000, 3)
+        if self.client_cores is not None:
+            figures["client_cores"] = round(self.client_cores, 2)
         return figures
 
     def show(self, output: str) -> str:
@@ -101,6 +106,9 @@ class Figures:
             shown = [f"p{percent:g} {_show_ms(self.latencies.percentile_s(percent))}" for percent in _PERCENTILES]
             lines.append(f"latency: {', '.join(shown)}, max {_show_ms(self.latencies.longest_s)}")
             lines += self.latencies.histogram()
+        if self.client_cores is not None:
+            advice = "; it is the bottleneck, so run several at once" if self.client_cores >= _BUSY_CORES else ""
+            lines.append(f"this process used {self.client_cores:.2f} cores{advice}")
         return "\n".join(lines)
 
 

@@ -1,4 +1,4 @@
-"""The implementation of `sybline bench`: a temporary queue, and Python clients that use it.
+"""The implementation of `sybline bench`: temporary queues, and Python clients that use them.
 
 The latency of a message starts when it was due, not when it was sent, which avoids coordinated omission. Otherwise a
 cluster that is slower than `--rate` would look fast.
@@ -10,13 +10,14 @@ import os
 import secrets
 import struct
 import sys
-from collections.abc import AsyncIterator, Coroutine
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+import time
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable
+from contextlib import asynccontextmanager, suppress
 from itertools import cycle
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.bench.figures import TIME_BYTES, Figures
+from sybline.cli.bench.figures import END_TO_END, TIME_BYTES, Figures
 from sybline.cli.member_client import CommandFailed
 from sybline.cli.signals import finish
 from sybline.client.access import Access
@@ -27,7 +28,9 @@ _SECONDS: Final = 10.0
 _TIMEOUT_S: Final = 30.0  # for each call and message; a change of leader takes less
 _LAST_S: Final = 10.0  # for the last messages to reach a consumer
 _PROGRESS_S: Final = 1.0
-_PREFETCH: Final = 1_000
+_BACKLOG_MAX: Final = 2_000  # A fleet without --rate pauses above it, so its rate is one that consumers keep up with.
+_BACKLOG_PAUSE_S: Final = 0.02
+_CONNECTING_MAX: Final = 32  # logins at once; a member queues few password checks
 _QUEUE_SIZE: Final = 2**32 - 1
 _TIME: Final = struct.Struct("d")
 assert _TIME.size == TIME_BYTES
@@ -39,7 +42,10 @@ class Bench:
     def __init__(self, arguments: argparse.Namespace, access: Access) -> None:
         self._arguments = arguments
         self._access = access
-        self._queue = f"sybline-bench-{secrets.token_hex(4)}"
+        name = f"sybline-bench-{secrets.token_hex(4)}"
+        self._queues = [f"{name}-{n}" for n in range(arguments.queues)] if arguments.queues > 1 else [name]
+        self._is_fleet = arguments.action == "fleet"
+        self._is_timed = arguments.action in END_TO_END
         self._figures = Figures(arguments.action, arguments.producers, arguments.consumers)
         self._sizes = cycle(arguments.size)
         self._noise = os.urandom(min(limits.BODY_BYTES_DEFAULT, max(arguments.size)))  # nothing can compress it
@@ -64,20 +70,28 @@ class Bench:
         """
         try:
             async with Broker(self._access, timeout=_TIMEOUT_S) as broker:
-                await broker.create_queue(self._queue, max_messages=_QUEUE_SIZE)
+                created: list[str] = []
                 try:
+                    for queue in self._queues:
+                        await finish(self._create_queue(broker, queue, created))
                     await self._measure(broker)
                 finally:
-                    await finish(self._delete_queue(broker))
+                    await finish(self._delete_queues(broker, created))
         except BrokerError as error:
             raise CommandFailed(f"{error} ({error.reason})") from error
         return 0
 
-    async def _delete_queue(self, broker: Broker) -> None:
-        try:
-            await broker.delete_queue(self._queue)
-        except BrokerError as error:
-            raise CommandFailed(f"the queue {self._queue} is left behind: {error} ({error.reason})") from error
+    async def _create_queue(self, broker: Broker, queue: str, created: list[str]) -> None:
+        await broker.create_queue(queue, max_messages=_QUEUE_SIZE)
+        created.append(queue)
+
+    async def _delete_queues(self, broker: Broker, queues: list[str]) -> None:
+        for number, queue in enumerate(queues, 1):
+            try:
+                await broker.delete_queue(queue)
+            except BrokerError as error:
+                others = f", and so are {len(queues) - number} more" if number < len(queues) else ""
+                raise CommandFailed(f"the queue {queue} is left behind{others}: {error} ({error.reason})") from error
 
     async def _measure(self, broker: Broker) -> None:
         arguments = self._arguments
@@ -86,13 +100,16 @@ class Bench:
             _connected(self._access, arguments.consumers) as consumers,
         ):
             progress = asyncio.create_task(self._show_progress())
+            cpu_before_s = time.process_time()
             try:
                 if arguments.action == "consume":
                     await self._publish_backlog(broker, arguments.count)
                 self._began_s = _now_s()
-                await _until_first(self._produce(producers), *map(self._consume, consumers))
+                await _until_first(self._produce(producers), *map(self._consume, consumers, cycle(self._queues)))
             finally:
                 self._figures.seconds = _now_s() - self._began_s
+                if self._is_fleet:
+                    self._figures.client_cores = (time.process_time() - cpu_before_s) / self._figures.seconds
                 progress.cancel()
                 await asyncio.gather(progress, return_exceptions=True)
                 if self._figures.messages:
@@ -126,7 +143,7 @@ class Bench:
                 await asyncio.gather(*map(self._send, producers))
             else:
                 each = (producer for producer in producers for _ in range(arguments.in_flight))
-                await asyncio.gather(*map(self._publish, each))
+                await asyncio.gather(*map(self._publish, each, cycle(self._queues)))
         if arguments.consumers:
             self._wanted = self._taken
             self._check_all()
@@ -142,16 +159,15 @@ class Bench:
         async with broker.publisher() as publisher:
             while self._taken < count:
                 self._taken += 1
-                await publisher.send(self._queue, self._noise[: next(self._sizes)])
+                await publisher.send(self._queues[0], self._noise[: next(self._sizes)])
 
-    async def _publish(self, producer: Broker) -> None:
-        is_timed = self._arguments.action == "latency"
+    async def _publish(self, producer: Broker, queue: str) -> None:
         while (due_s := await self._next_due_s()) is not None:
             body = self._noise[: next(self._sizes)]
-            if is_timed:
-                await producer.publish(self._queue, _TIME.pack(due_s) + body[TIME_BYTES:])
+            if self._is_timed:
+                await producer.publish(queue, _TIME.pack(due_s) + body[TIME_BYTES:])
             else:
-                await producer.publish(self._queue, body)
+                await producer.publish(queue, body)
                 self._figures.latencies.add(_now_s() - due_s)
                 self._figures.count(len(body))
 
@@ -159,11 +175,13 @@ class Bench:
         async with producer.publisher() as publisher:
             while await self._next_due_s() is not None:
                 body = self._noise[: next(self._sizes)]
-                await publisher.send(self._queue, body)
+                await publisher.send(self._queues[0], body)
                 self._figures.count(len(body))
 
     async def _next_due_s(self) -> float | None:
         """Wait until the next message is due and return that time, or None if enough messages were published."""
+        while self._is_ahead_of_consumers() and not self._has_enough.is_set():  # noqa: ASYNC110 - staggers producers
+            await asyncio.sleep(_BACKLOG_PAUSE_S)
         if self._has_enough.is_set() or self._taken == self._arguments.count:
             return None
         now_s, rate = _now_s(), self._arguments.rate
@@ -178,13 +196,15 @@ class Bench:
                 return None
         return _now_s()
 
+    def _is_ahead_of_consumers(self) -> bool:
+        return self._is_fleet and not self._arguments.rate and self._taken - self._figures.messages > _BACKLOG_MAX
+
     # --- consumers ---
-    async def _consume(self, consumer: Broker) -> None:
-        is_timed = self._arguments.action == "latency"
-        async with consumer.consume(self._queue, prefetch=_PREFETCH) as messages:
+    async def _consume(self, consumer: Broker, queue: str) -> None:
+        async with consumer.consume(queue, prefetch=self._arguments.prefetch) as messages:
             async for message in messages:
                 message.ack()
-                if is_timed:
+                if self._is_timed:
                     self._figures.latencies.add(_now_s() - _TIME.unpack_from(message.body)[0])
                 self._figures.count(len(message.body))
                 self._check_all()
@@ -201,13 +221,20 @@ def _now_s() -> float:
 @asynccontextmanager
 async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
     """Return clients that have a session and a connection each."""
-    async with AsyncExitStack() as stack:
-        connecting = (stack.enter_async_context(Broker(access, timeout=_TIMEOUT_S)) for _ in range(count))
-        brokers = await asyncio.gather(*connecting, return_exceptions=True)
-        for each in brokers:
-            if isinstance(each, BaseException):
-                raise each
-        yield [each for each in brokers if isinstance(each, Broker)]
+    brokers = [Broker(access, timeout=_TIMEOUT_S) for _ in range(count)]
+    try:
+        for first in range(0, count, _CONNECTING_MAX):
+            await _all(broker.open() for broker in brokers[first : first + _CONNECTING_MAX])
+        yield brokers
+    finally:
+        await _all(broker.close() for broker in brokers)
+
+
+async def _all(works: Iterable[Awaitable[object]]) -> None:
+    """Wait until all works have ended, and then raise the first error."""
+    for result in await asyncio.gather(*works, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
 
 
 async def _until_first(*works: Coroutine[Any, Any, None]) -> None:
