@@ -5,6 +5,7 @@ import random
 import time
 from dataclasses import dataclass, field, replace
 
+from tests.chaos.fleet import FLEET_LOAD, SMALL_FLEET, FleetSize
 from tests.chaos.power import Power
 from tests.support.cluster import Cluster
 from tests.support.load import LIGHT, Load, LoadSettings
@@ -29,6 +30,7 @@ class Plan:
     pause_s: tuple[float, float] = (5.0, 20.0)
     partition_s: tuple[float, float] = (5.0, 10.0)
     load: LoadSettings = field(default_factory=LoadSettings)
+    fleet: FleetSize | None = None  # with FLEET_LOAD; it runs instead of the Python client
 
     def faults(self, rng: random.Random) -> list[str]:
         """Return the faults in a random order; partitions last, they need other addresses."""
@@ -42,6 +44,7 @@ LEADERS = Plan(kills=20, pauses=0, kills_of_all=0, restarts=0, partitions=0, lea
 QUICK = Plan(  # all at once are killed by POWER_QUICK
     kills=2, pauses=1, kills_of_all=0, restarts=1, partitions=1, pause_s=(2.0, 3.0), partition_s=(3.0, 4.0), load=LIGHT
 )
+FLEET_QUICK = replace(QUICK, kills=3, pauses=0, restarts=0, partitions=0, load=FLEET_LOAD, fleet=SMALL_FLEET)
 POWER = Plan(
     kills=30, pauses=0, kills_of_all=30, restarts=0, partitions=0, load=LoadSettings(body_bytes=POWER_BODY_BYTES)
 )

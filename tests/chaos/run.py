@@ -6,9 +6,10 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.chaos.fleet import Fleet, running_fleet
 from tests.chaos.power import Power
 from tests.chaos.rounds import KILL, KILL_ALL, PARTITION, Chaos, Plan, Round
-from tests.chaos.streams import LEASE_S, running_streams
+from tests.chaos.streams import LEASE_S, StreamLoad, running_streams
 from tests.support.checker import OK, RETURN, SETTLE, Report, check
 from tests.support.cluster import Cluster
 from tests.support.digests import digests_of
@@ -83,28 +84,36 @@ async def run_chaos(directory: Path, plan: Plan, seed: int, *, power: bool = Fal
     `power`: whoever is killed loses what it had not synced.
     """
     rng = random.Random(seed)
-    lease_s = plan.load.lease_s
-    settings = {"NODE_TTL": f"{lease_s:g}", **(POWER_SETTINGS if power else {})}
+    settings = {"NODE_TTL": f"{plan.load.lease_s:g}", **(POWER_SETTINGS if power else {})}
     with Cluster(directory, settings=settings) as cluster:
         disks = Power(cluster, rng) if power else None
         await cluster.start_and_wait()
         load = Load(cluster.addresses, plan.load, seed=seed)
-        async with running_load(load), running_streams(load) as streams:
+        async with (
+            running_load(load),
+            running_fleet(load, plan.fleet) if plan.fleet else running_streams(load) as workers,
+        ):
             chaos = Chaos(cluster, load, plan, rng, disks)
             try:
                 await _run_rounds(chaos, plan.faults(rng))
+                if isinstance(workers, Fleet):
+                    await workers.wait_all_served()
             except (WaitTimedOut, AssertionError):
                 print(cluster.log_tails(), flush=True)
                 raise
             await wait_for(lambda: _has_done_enough(load, len(chaos.rounds)), what="enough work of clients", poll_s=0.5)
-            await load.stop_publishing()
-            await load.stop()
-            await streams.stop()
-            await _leases_end(cluster)
-            drained = await load.drain(quiet_s=1.0)  # nothing is leased any more
-        digests = await digests_of(cluster)
-    report = check(load.history, drained=drained, lease_s=lease_s, digests=digests)
+            report = await judge(cluster, load, workers)
     return Outcome(report, chaos, _missing_activity(report, chaos))
+
+
+async def judge(cluster: Cluster, load: Load, workers: Fleet | StreamLoad) -> Report:
+    """Stop the load, drain the queues, and check the history."""
+    await load.stop_publishing()
+    await load.stop()
+    await workers.stop()
+    await _leases_end(cluster)
+    drained = await load.drain(quiet_s=1.0)  # nothing is leased any more
+    return check(load.history, drained=drained, lease_s=load.settings.lease_s, digests=await digests_of(cluster))
 
 
 def _has_done_enough(load: Load, rounds: int) -> bool:

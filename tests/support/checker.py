@@ -67,6 +67,7 @@ class Delivery:
     place: int  # within the answer
     tag: str
     intact: bool = True
+    is_renewed: bool = False  # the broker has confirmed that the lease lasted until the answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,7 +224,7 @@ class _View:
             if answer.consumer == delivery.consumer and answer.start >= delivery.start
         ]
         ends += [t for t in self.session_ends.get(delivery.consumer, ()) if t >= delivery.start]
-        return min([delivery.start + self.lease_s, *ends])
+        return min(ends if delivery.is_renewed else [delivery.start + self.lease_s, *ends])
 
 
 def _find_missing(view: _View, kind: str) -> Iterable[Finding]:

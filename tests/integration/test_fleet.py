@@ -1,0 +1,45 @@
+"""The load of a fleet, judged by the checker: while members are killed, and during an upgrade."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.fleet import FLEET_LOAD, SMALL_FLEET, running_fleet
+from tests.chaos.rounds import FLEET_QUICK
+from tests.chaos.run import judge, run_chaos
+from tests.integration.test_mixed_versions import replace_program, wait_for_newest_version
+from tests.support.cluster import Cluster
+from tests.support.load import Load, running_load
+from tests.support.releases import SECOND, THIS, installed
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
+SEED = 32
+
+
+async def test_a_fleet_loses_nothing_while_members_are_killed(tmp_path: Path) -> None:
+    outcome = await run_chaos(tmp_path, FLEET_QUICK, SEED)
+    assert outcome.is_clean, f"seed {SEED}: {outcome.summary()}"
+
+
+async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_the_second_release(
+    own_cluster: Callable[..., Cluster],
+) -> None:
+    second = await asyncio.to_thread(installed, SECOND)
+    cluster = own_cluster(settings={"NODE_TTL": f"{FLEET_LOAD.lease_s:g}"})
+    for member in cluster.members.values():
+        member.program = second.program
+    await cluster.start_and_wait()
+    async with (
+        running_load(Load(cluster.addresses, FLEET_LOAD, SEED)) as load,
+        running_fleet(load, SMALL_FLEET) as fleet,
+    ):
+        for member in cluster.members:
+            await replace_program(cluster, member, THIS)
+            await fleet.wait_all_served()
+        await wait_for_newest_version(cluster)
+        await fleet.wait_all_served()  # also on the streams that were opened before the version rose
+        report = await judge(cluster, load, fleet)
+    assert report.is_clean, f"seed {SEED}: {report}"
+    print(f"seed {SEED}: {report.summary()}")
