@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import cast
 
+from sybline.delivery.batcher import Batcher
 from sybline.errors import NotApplied, OutcomeUnknown, SyblineError
 from sybline.membership.configuration import MemberChange
 from sybline.replication.calls.leader_route import Intake, LeaderRoute
@@ -27,9 +28,13 @@ from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
     Caller,
+    ConsumerBatch,
     DeclareQueue,
+    Enqueue,
+    EnqueueBatch,
     OpenSession,
     RaiseVersion,
+    RenewAll,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
@@ -60,7 +65,7 @@ def _ignore(outcome: object) -> None: ...
 def programs() -> list[Program]:
     """Return the programs of a run that use streams. They outlive the members that they use."""
     producers = [Producer(CALLER, QUEUE, name) for name in (b"one", b"other")]
-    return [*producers, *(Consumer(USER, QUEUE, number) for number in (1, 2))]
+    return [*producers, *(Consumer(CALLER, QUEUE, number) for number in (1, 2))]
 
 
 class _CallOutcome:
@@ -86,6 +91,33 @@ class _CallOutcome:
         self._resolve(outcome)
 
 
+class _EntryOutcome:
+    """The future of an entry that a `Batcher` proposes."""
+
+    def __init__(self) -> None:
+        self._outcome: object = None
+        self._callback: Callable[[_EntryOutcome], None] | None = None
+
+    def resolve(self, outcome: object) -> None:
+        self._outcome = outcome
+        if self._callback is not None:
+            self._callback(self)
+
+    def add_done_callback(self, callback: Callable[["_EntryOutcome"], None]) -> None:
+        self._callback = callback
+        if self._outcome is not None:
+            callback(self)
+
+    def cancelled(self) -> bool:
+        return False
+
+    def exception(self) -> object:
+        return self._outcome if isinstance(self._outcome, SyblineError) else None
+
+    def result(self) -> object:
+        return self._outcome
+
+
 class BrokerClients:
     """The clients of one member in one life of its process, and what serves them; an Application."""
 
@@ -96,6 +128,7 @@ class BrokerClients:
         self._counters = Counters()
         self.state = MachineState(factory=StateMachine, replied=self._replied, counters=self._counters)
         self._open: dict[int, tuple[Write, Heard]] = {}  # by sequence
+        self._publishes, self._commands = Batcher(EnqueueBatch), Batcher(ConsumerBatch)
 
     def started(self, node: WatchedNode) -> None:
         host, wire = self._host, Wire(self._host)
@@ -150,6 +183,8 @@ class BrokerClients:
         if rng.random() < STREAM_RATE:
             for program in self._streams:
                 program.ask(self, rng)
+            for batcher in (self._publishes, self._commands):
+                batcher.flush(partial(self._add, rng), self.state.machine.version)
             return
         for _ in range(rng.choice((1, 1, 2, 5))):
             self.propose(batch(CALLER, (QUEUE, bytes(rng.choice((0, 10, 200))))), rng)
@@ -159,11 +194,19 @@ class BrokerClients:
     ) -> None:
         self._questions.ask_leader(change, version, force=force, done=done)
 
-    def open_session(self, caller: Caller) -> OpenSession:
-        """Return the command that begins a session; its token is the name of the consumer, twice."""
-        credential = self.state.machine.credential(caller.user)
-        assert credential is not None
-        return OpenSession(caller.user, credential.epoch, 2 * caller.consumer, caller.consumer, FOR_EVER_MS)
+    def submit(self, command: AnyCommand, rng: random.Random, heard: Heard) -> None:
+        """Add a program's command to the next batch. Its random weight ends some batches early."""
+        if isinstance(command, RenewAll):
+            self.propose(command, rng, heard)
+        else:
+            batcher = self._publishes if isinstance(command, Enqueue) else self._commands
+            batcher.add(command, heard, DEADLINE_S[1], rng.choice((1, 1, 1, 1_000)))
+
+    def _add(self, rng: random.Random, command: AnyCommand, *, deadline_s: float) -> _EntryOutcome:
+        outcome = _EntryOutcome()
+        self._history.totals["batches"] += isinstance(command, EnqueueBatch | ConsumerBatch)
+        self.propose(command, rng, outcome.resolve)
+        return outcome
 
     def _missing(self) -> AnyCommand | None:
         """Return the next command that is needed before a message can be published."""

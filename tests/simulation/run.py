@@ -32,6 +32,7 @@ REPORTED = (
     "diverged",
     "cuts",
     "repeats",
+    "batches",
     "changes made",
     "changes refused",
     "changes unknown",

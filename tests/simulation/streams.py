@@ -3,6 +3,8 @@
 A program uses one member at a time. When that member dies, refuses or cannot tell an outcome, or when the program moves
 on, it begins a stream on another one: a producer sends again what has no confirm, and a consumer opens a new session.
 What was proposed before may still be on its way, so the log has the same frames several times.
+
+The commands that programs submit at the same moment share log entries, as in a member (ADR-0015).
 """
 
 import random
@@ -18,14 +20,15 @@ from sybline.state_machine.commands import (
     Caller,
     Checkout,
     CloseSession,
+    ConsumerBatch,
     Discard,
     Enqueue,
+    EnqueueBatch,
     EnqueueFrame,
     EnqueueRun,
     Nack,
-    OpenSession,
     PositionRange,
-    Renew,
+    RenewAll,
 )
 from sybline.state_machine.replies import (
     AckFailure,
@@ -35,12 +38,14 @@ from sybline.state_machine.replies import (
     Done,
     Enqueued,
     Rejected,
+    Replies,
     Reply,
 )
 from tests.simulation.violation import Violation
 
 FRAMES_UNDER_WAY_MAX = 8
 LEASE_MS = 600_000  # leases end with their sessions: no run lasts so long
+PROCESS = b"process1"
 MOVE_RATE = 0.2  # of the times that another member is asked
 Heard = Callable[[object], None]  # gets the reply to a command, or why there is none
 
@@ -48,9 +53,7 @@ Heard = Callable[[object], None]  # gets the reply to a command, or why there is
 class Member(Protocol):
     """A member, in one life of its process."""
 
-    def propose(self, command: AnyCommand, rng: random.Random, heard: Heard) -> None: ...
-
-    def open_session(self, caller: Caller) -> OpenSession: ...
+    def submit(self, command: AnyCommand, rng: random.Random, heard: Heard) -> None: ...
 
 
 class Program(ABC):
@@ -84,7 +87,7 @@ class Program(ABC):
                 heard(outcome)
 
         if self._member is not None:
-            self._member.propose(command, rng, heard_in_time)
+            self._member.submit(command, rng, heard_in_time)
 
 
 class _Frame(NamedTuple):
@@ -140,44 +143,44 @@ class Producer(Program):
 
 
 class Consumer(Program):
-    """Leases messages and answers them by ranges. Each stream has a session of its own."""
+    """Leases messages and answers them by ranges. The first lease of each stream opens its session."""
 
-    def __init__(self, user: str, queue: str, number: int) -> None:
+    def __init__(self, login: Caller, queue: str, number: int) -> None:
         super().__init__()
-        self._user, self._queue, self._number = user, queue, number
+        self._login, self._queue, self._number = login, queue, number
         self._caller: Caller | None = None
-        self._is_open = False
+        self._has_session = False
         self._held: list[Delivery] = []
 
     def _begin(self, rng: random.Random) -> None:
         if self._caller is not None and rng.random() < 0.8:  # otherwise the member of the old stream is gone, too
             self._propose(CloseSession(self._caller, is_broken=rng.random() < 0.5), rng, lambda _: None)
-        self._is_open, self._held = False, []
-        self._caller = Caller(self._user, b"%8d%8d" % (self._number, self._stream))
-        assert self._member is not None
-        self._propose(self._member.open_session(self._caller), rng, self._heard)
+        self._has_session, self._held = False, []
+        self._caller = Caller(self._login.user, b"%2d%6d" % (self._number, self._stream) + PROCESS)
 
     def _go_on(self, rng: random.Random) -> None:
-        if self._is_open:
+        for _ in range(rng.choice((1, 2))):
             self._propose(self._next(rng), rng, self._heard)
 
     def _next(self, rng: random.Random) -> AnyCommand:
         assert self._caller is not None
         if not self._held or rng.random() < 0.4:
-            return Checkout(self._caller, self._queue, rng.choice((1, 5, 50)), limits.MIB, LEASE_MS)
+            login = b"" if self._has_session else self._login.consumer
+            return Checkout(self._caller, self._queue, rng.choice((1, 5, 50)), limits.MIB, LEASE_MS, login=login)
         if rng.random() < 0.1:
-            return Renew(self._caller, self._queue, LEASE_MS)
+            return RenewAll(PROCESS, b"", self._caller.consumer, LEASE_MS)
         rng.shuffle(self._held)
         answered = [self._held.pop() for _ in range(rng.randint(1, len(self._held)))]
         ranges = tuple(PositionRange(first, count) for first, count in sorted((a.position, a.count) for a in answered))
-        return rng.choice((Ack, Ack, Ack, Nack, Discard))(self._caller, self._queue, ranges)
+        ack = partial(Ack, is_final=True)
+        return rng.choice((ack, ack, ack, Nack, Discard))(self._caller, self._queue, ranges)
 
     def _heard(self, outcome: object) -> None:
         if isinstance(outcome, Rejected) or not isinstance(outcome, Reply):
             self._member = None
             return
-        self._is_open = True
-        if isinstance(outcome, CheckedOut):
+        if isinstance(outcome, CheckedOut) and outcome.deliveries:
+            self._has_session = True
             self._held += outcome.deliveries
 
 
@@ -188,12 +191,18 @@ class Messages:
         self.holders: dict[int, bytes] = {}  # of the messages that are there, by position; b"": it is not leased
         self._newest: dict[bytes, int] = {}  # sequence of each producer
 
-    def apply(self, command: AnyCommand, reply: object) -> None:
-        """Follow a command that was applied for the first time, and its reply."""
-        if isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
+    def apply(self, command: AnyCommand, reply: object, number: int = 0) -> None:
+        """Follow a command that was applied for the first time. `number` is that of its first message in its entry."""
+        if isinstance(command, EnqueueBatch | ConsumerBatch):
+            if not isinstance(reply, Replies):
+                raise Violation("batch rejected", repr(reply))
+            for each, each_reply in zip(command.commands, reply.replies, strict=True):
+                self.apply(each, each_reply, number)
+                number += sum(run.count for run in each.runs) if isinstance(each, Enqueue) else 0
+        elif isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
             if isinstance(command, EnqueueFrame):
                 self._check_order(command)
-            first = reply.index * limits.BATCH_MESSAGES_MAX
+            first = reply.index * limits.BATCH_MESSAGES_MAX + number
             self.holders.update(dict.fromkeys(range(first, first + sum(run.count for run in command.runs)), b""))
         elif isinstance(command, Checkout) and isinstance(reply, CheckedOut):
             for position in _positions(reply.deliveries):
