@@ -11,6 +11,7 @@ from sybline.replication.raft.leadership import Leadership
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.replicator import Replicator
+from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Paged
 from sybline.state_machine.queues import publishing
@@ -235,6 +236,16 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation(
         "a frame does not overtake the one before it",
         off(publishing, "decide_enqueue_frame", "command.after != last", "False"),
+        BROKER,
+    ),
+    Mutation(
+        "a batch checks the sequence of each frame",
+        off(batches._Appender, "add", "type(command) is EnqueueFrame and command.producer", "False"),
+        BROKER,
+    ),
+    Mutation(
+        "each publish of a batch has positions of its own",
+        off(batches, "decide_enqueue_batch", "number += abs(count)", "pass"),
         BROKER,
     ),
     Mutation(

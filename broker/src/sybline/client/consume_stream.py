@@ -51,6 +51,7 @@ class ConsumeStream:
         self._has_stored = asyncio.Event()  # Set whenever acks are stored, and at the end.
         self._keepalive: asyncio.TimerHandle | None = None
         self._is_keepalive_due = False
+        self._is_answer_awaited = False  # The program waits for acks to be stored, and the member is not told yet.
         self._silent_keepalives = 0
         self._responds_to_keepalives = False  # members of 0.2.0 do not
 
@@ -85,6 +86,7 @@ class ConsumeStream:
             if self.unsent:
                 self.has_pending.set()
             is_keepalive, self._is_keepalive_due = self._is_keepalive_due, False
+            is_awaited, self._is_answer_awaited = self._is_answer_awaited, False
             messages = sum(map(len, lists))
             self.unacked -= messages
             self._acked_messages += messages
@@ -93,7 +95,7 @@ class ConsumeStream:
             is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unacked)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
-            if messages or credit or is_keepalive:
+            if messages or credit or is_keepalive or is_awaited:
                 self.requests += 1
                 self.granted += credit
                 if messages:
@@ -102,6 +104,7 @@ class ConsumeStream:
                 request = pb.ConsumeRequest(
                     credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
                 )
+                request.awaits_answer = is_awaited
                 if self._counts_bytes:
                     request.credit_bytes, self.acked_bytes = self.acked_bytes, 0
                 if delays_ms:
@@ -158,6 +161,9 @@ class ConsumeStream:
             AckError: they came too late, or the stream ended first.
             UnavailableError: the timeout passed first.
         """
+        if self.stored_requests < request:
+            self._is_answer_awaited = True
+            self.has_pending.set()
         try:
             async with asyncio.timeout(timeout_s):
                 while self.stored_requests < request and not self.is_over:

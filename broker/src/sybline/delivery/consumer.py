@@ -32,6 +32,7 @@ from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done,
 LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
 RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
+_LEASE_S_MAX: Final = 0.05  # A lease that takes longer has met an election, and says nothing about the next one.
 _position = attrgetter("position")
 
 
@@ -54,6 +55,36 @@ class _Settlement:
         self.pending = commands
         self.ranges = ranges
         self.retry_until_s = 0.0
+
+
+class _Pace:
+    """Estimates how many messages a consumer handles in the time that one lease takes.
+
+    An idle consumer may take that many at once, even if others are idle too. It saves a lease and a response for each
+    further message, and delays it by less than another lease would. A slow consumer gets only its equal share.
+    """
+
+    __slots__ = ("_asked_s", "_clock", "_lease_s", "_leased_s", "_messages", "messages_per_lease")
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self.messages_per_lease = 0
+        self._asked_s = self._leased_s = self._lease_s = 0.0
+        self._messages = 0  # leased since it was idle
+
+    def on_ask(self) -> None:
+        self._asked_s = self._clock.monotonic_s()
+
+    def on_lease(self, messages: int, *, is_idle: bool) -> None:
+        if is_idle:
+            self._leased_s = now_s = self._clock.monotonic_s()
+            self._lease_s = min(now_s - self._asked_s, _LEASE_S_MAX)
+            self._messages = 0
+        self._messages += messages
+
+    def on_idle(self) -> None:
+        busy_s = self._clock.monotonic_s() - self._leased_s
+        self.messages_per_lease = int(self._messages * self._lease_s / busy_s) if busy_s > 0 else 0
 
 
 class Consumer:
@@ -81,6 +112,7 @@ class Consumer:
         self.credit_bytes: int | None = None  # None means no limit.
         self.unacked = 0
         self._reserved = 0
+        self._pace = _Pace(clock)
         self._has_asked = False
         self._is_paused = False  # Its last Checkout was not applied.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
@@ -132,11 +164,14 @@ class Consumer:
         # The remaining byte credit is known only after the last lease has been sent.
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
 
-    def ask(self, messages: int) -> Checkout | None:
-        """Reserve credit for up to so many messages, and return the Checkout; see `Taker`."""
+    def ask(self, share: int, available: int) -> Checkout | None:
+        """Reserve credit and return the Checkout; see `Taker`."""
         if not self.wants_more() or not self.check_access():
             return None
-        amount = min(messages, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
+        if not (self.unacked or self._reserved):
+            share = max(share, min(available, self._pace.messages_per_lease))
+            self._pace.on_ask()
+        amount = min(share, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
         self._reserved += amount
         self._has_asked = True
         bytes_max = LEASE_BYTES if self.credit_bytes is None else min(LEASE_BYTES, self.credit_bytes)
@@ -150,6 +185,7 @@ class Consumer:
             if outcome.deliveries:
                 messages = sum([each.count for each in outcome.deliveries])
                 self.credit -= messages
+                self._pace.on_lease(messages, is_idle=not self.unacked)
                 self.unacked += messages
                 self._has_session = True
                 self._leases.append(outcome.deliveries)
@@ -181,6 +217,8 @@ class Consumer:
         ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
         messages = sum([each.count for each in ranges])
         self.unacked = max(0, self.unacked - messages)
+        if not self.unacked:
+            self._pace.on_idle()
         if not self._has_session:  # It has never held a message.
             self.too_late += messages
             self.settled_tag = tag

@@ -34,6 +34,9 @@ from sybline.state_machine.replies import AnyReply
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
 _PUBLISH_OVERHEAD_BYTES: Final = 128
+# The member is busy while its consumers submit this many commands in each period.
+_BUSY_COMMANDS: Final = 30
+_BUSY_PERIOD_S: Final = 0.1
 
 
 class Multiplexer:
@@ -42,6 +45,7 @@ class Multiplexer:
     def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock) -> None:
         self._log = log
         self._machine = machine
+        self._clock = clock
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush)
@@ -51,6 +55,8 @@ class Multiplexer:
         self._is_due = False  # Commands are about to enter the log.
         self._is_flushing = False
         self.consumers = 0  # The number of open consumers, with or without credit.
+        self._submitted = 0  # Commands of consumers since `_counted_since_s`.
+        self._counted_since_s = self._busy_until_s = 0.0
         log.add_command_source(self)
         log.on_applied(self.scheduler.scan, is_awaited=self._awaits_messages)
 
@@ -59,6 +65,11 @@ class Multiplexer:
         return self.consumers > 0 or self.scheduler.has_takers
 
     # --- for adapters ---
+    @property
+    def is_busy(self) -> bool:
+        """Return whether consumers keep this member busy, so that saving work matters more than a prompt response."""
+        return self._clock.monotonic_s() < self._busy_until_s
+
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a publish, after the earlier ones with the same deadline. `on_outcome` is never called inline."""
         if self._waits_for_version(command, on_outcome, deadline_s):
@@ -88,6 +99,12 @@ class Multiplexer:
         elif isinstance(command, Ack | Nack | Discard):
             weight += len(command.ranges)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
+        self._submitted += 1
+        if self._submitted == _BUSY_COMMANDS:
+            now_s = self._clock.monotonic_s()
+            if 0 < now_s - self._counted_since_s < _BUSY_PERIOD_S:
+                self._busy_until_s = now_s + _BUSY_PERIOD_S
+            self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
@@ -117,10 +134,14 @@ class Multiplexer:
         """
         self._deferred.append(submit)
         if self._linger is None and not self._is_due:
-            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self._end_linger)
+            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self._on_linger_timer)
 
-    def _end_linger(self) -> None:
+    def _on_linger_timer(self) -> None:
         self._linger = None
+        self.end_linger()
+
+    def end_linger(self) -> None:
+        """Commit the deferred acks now, because a client waits for them."""
         if self._deferred:
             self.request_flush()
 

@@ -25,8 +25,8 @@ _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of 
 class Taker(Protocol):
     """A consumer that waits for messages of one queue."""
 
-    def ask(self, messages: int) -> Checkout | None:
-        """Return a Checkout for its share of so many messages, or None if it can take none now."""
+    def ask(self, share: int, available: int) -> Checkout | None:
+        """Return a Checkout for about its equal share of the available messages, or None if it can take none now."""
 
     def wants_more(self) -> bool:
         """Return whether it can take further messages while its Checkouts are in flight."""
@@ -169,7 +169,7 @@ class LeaseScheduler:
             if messages <= 0:
                 return
             taker, _ = takers.popitem(last=False)
-            checkout = taker.ask(-(-messages // waiting))
+            checkout = taker.ask(-(-messages // waiting), messages)
             if checkout is None:
                 continue
             claim = min(checkout.amount, ready)

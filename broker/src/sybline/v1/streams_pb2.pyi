@@ -75,7 +75,7 @@ class PublishRefusal(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive")
+    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -84,6 +84,7 @@ class ConsumeRequest(_message.Message):
     RETURN_DELAYS_MS_FIELD_NUMBER: _ClassVar[int]
     CREDIT_BYTES_FIELD_NUMBER: _ClassVar[int]
     KEEPALIVE_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_ANSWER_FIELD_NUMBER: _ClassVar[int]
     queue: str
     credit: int
     done: MessageRanges
@@ -92,7 +93,8 @@ class ConsumeRequest(_message.Message):
     return_delays_ms: _containers.RepeatedScalarFieldContainer[int]
     credit_bytes: int
     keepalive: bool
-    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ...) -> None: ...
+    awaits_answer: bool
+    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ...) -> None: ...
 
 class MessageRanges(_message.Message):
     __slots__ = ("ids", "counts")

@@ -41,7 +41,7 @@ class _LongPoll:
         self._wake = wake
         self.outcome: asyncio.Future[Outcome] | None = None  # None until it has asked.
 
-    def ask(self, messages: int) -> Checkout:
+    def ask(self, share: int, available: int) -> Checkout:
         self.outcome = asyncio.get_running_loop().create_future()
         return self._command
 

@@ -32,6 +32,7 @@ from sybline.v1 import streams_pb2 as pb
 
 DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
+ANSWER_DELAY_S: Final = 0.1  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 
@@ -58,6 +59,9 @@ class ConsumeStream:
         self._call = call
         self._requests = 0
         self._answered = 0  # The value of `answered` that the client has.
+        self._last_with_acks = 0  # The number of the last request that had acks or nacks.
+        self._awaited = 0  # The client waits for `answered` to reach this.
+        self._answer_timer: asyncio.TimerHandle | None = None
         self._prefetch = 0  # Credit plus unacked messages when the client last granted credit.
         self._is_ending = False
         self._is_half_closed = False
@@ -155,13 +159,24 @@ class ConsumeStream:
         if credit_bytes and consumer.credit_bytes is None:
             raise invalid("credit_bytes", "credit for bytes must begin with the first request")
         if messages:
+            self._last_with_acks = self._requests
             consumer.settle(self._requests, done, others)
+        if request.awaits_answer:
+            self._gate.multiplexer.end_linger()
+        if request.awaits_answer or (messages and not credit):
+            self._await_answer(self._last_with_acks)
         if credit:
             self._prefetch = prefetch
         if credit or credit_bytes:
             consumer.add_credit(credit, credit_bytes)
         if request.keepalive:
             self._is_keepalive_due = True
+            self._writer.wake()
+
+    def _await_answer(self, request: int) -> None:
+        """Confirm the acks up to this request as soon as they are committed."""
+        self._awaited = max(self._awaited, request)
+        if self._consumer.settled_tag > self._answered:
             self._writer.wake()
 
     # --- responses ---
@@ -171,11 +186,11 @@ class ConsumeStream:
             if self._is_ending and not consumer.is_draining:
                 consumer.drain()
             deliveries = consumer.take_lease()
-            has_answer = consumer.settled_tag != self._answered
+            self._reader.wake()
             is_ending_due = consumer.is_drained and not is_ending_sent
             if deliveries:
                 await self._send(self._begin_response(), deliveries)
-            elif has_answer or is_ending_due or self._is_keepalive_due:
+            elif is_ending_due or self._is_keepalive_due or self._is_answer_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
                 is_ending_sent |= is_ending_due
@@ -187,6 +202,19 @@ class ConsumeStream:
             else:
                 await self._writer.wait()
 
+    def _is_answer_due(self) -> bool:
+        """Return whether committed acks need a response of their own now. It costs as much as a delivery."""
+        consumer = self._consumer
+        if consumer.settled_tag == self._answered:
+            return False
+        is_awaited = self._awaited > self._answered or self._is_half_closed or consumer.failure is not None
+        if is_awaited or not self._gate.multiplexer.is_busy:
+            return True
+        if self._answer_timer is None:
+            loop = asyncio.get_running_loop()
+            self._answer_timer = loop.call_later(ANSWER_DELAY_S, self._await_answer, consumer.settled_tag)
+        return False
+
     def _begin_response(self) -> pb.ConsumeResponse:
         """Return a response that confirms the acks and nacks committed since the last one."""
         consumer = self._consumer
@@ -194,7 +222,9 @@ class ConsumeStream:
         if consumer.settled_tag == self._answered:
             return pb.ConsumeResponse()
         self._answered = consumer.settled_tag
-        self._reader.wake()
+        if self._answer_timer is not None:
+            self._answer_timer.cancel()
+            self._answer_timer = None
         return pb.ConsumeResponse(answered=self._answered, answered_too_late=consumer.too_late)
 
     async def _send(self, response: pb.ConsumeResponse, deliveries: Sequence[Delivery]) -> None:
@@ -235,7 +265,11 @@ def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
         return ()
     if len(ids) > CREDIT_MAX:
         raise invalid("ranges", "{} ids exceed the limit of {}", len(ids), CREDIT_MAX)
-    counts: Sequence[int] = ranges.counts or [1] * len(ids)
+    counts: Sequence[int] = ranges.counts
+    if not counts:
+        if len(ids) == 1:
+            return (PositionRange(ids[0], 1),)
+        counts = [1] * len(ids)
     if len(counts) != len(ids) or not min(counts):
         raise invalid("ranges", "{} ids and {} counts do not fit", len(ids), len(ranges.counts))
     ranges_ = sorted(map(PositionRange, ids, counts), key=_position)

@@ -63,9 +63,12 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
         CallError: the columns are inconsistent.
     """
     keys = tuple(request.routing_keys[:])
+    has_headers = request.headers or request.header_numbers
+    if not has_headers and _is_one_valid_message(request, keys, len(bodies), body_bytes_max):
+        rows = [EnqueueRun(0, 1, len(bodies))]
+        return FrameContent(keys, 1, rows, [], rows, b"", bodies, NO_HEADERS)
     _check_keys(keys)
     rows = _read_rows(request, len(bodies))
-    has_headers = request.headers or request.header_numbers
     headers = _read_headers(request, len(rows)) if has_headers else None
     rejected = _find_invalid_messages(first, rows, headers, body_bytes_max)
     kept: Sequence[int] = range(len(rows))
@@ -77,6 +80,13 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_
     if headers is not None:
         columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
     return FrameContent(keys, sum([row.count for row in rows]), rows, rejected, *join_rows(runs), bodies, columns)
+
+
+def _is_one_valid_message(request: pb.PublishRequest, keys: Sequence[str], size: int, body_bytes_max: int) -> bool:
+    """Recognise the frame of a client that publishes one message and waits, which needs none of the column checks."""
+    if len(keys) != 1 or len(keys[0]) > limits.QUEUE_NAME_BYTES_MAX or not 0 < size <= body_bytes_max:
+        return False
+    return request.sizes[:] == [size] and request.counts[:] in ([], [1]) and not request.key_numbers
 
 
 def _check_keys(keys: Sequence[str]) -> None:

@@ -219,7 +219,10 @@ class Queue(Paged):
     @property
     def total(self) -> int:
         """Messages in every state (Q-2)."""
-        return self.fresh.messages + sum([spans.messages for spans in self.with_history])
+        total = self.fresh.messages
+        for spans in self.with_history:
+            total += spans.messages
+        return total
 
     def room(self, size_bytes: int, more_messages: int = 0, more_bytes: int = 0) -> int:
         """Return how many messages of this size fit, after so many more messages and bytes."""
