@@ -269,6 +269,15 @@ async def test_a_worker_shows_its_certificate_to_members_that_ask_for_one(tmp_pa
             await use(api, program, ssl=True)
 
 
+async def test_a_worker_trusts_the_cas_in_its_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    ca = Authority()
+    member = ca.issue()
+    monkeypatch.setenv("SYB_CA", ca.pem.decode())
+    async with serving_api(credentials=grpc.ssl_server_credentials([(member.key, member.certificate)])) as api:
+        await use(api, lambda connection: Producer(connection).publish(1, routing_key="a", declare=[Queue("a")]))
+        assert api.log.machine.ready_messages("a") == 1
+
+
 async def test_the_role_of_the_documents_is_enough_for_a_worker(api: Api) -> None:
     page = (Path(__file__).parents[3] / "docs/celery.md").read_text(encoding="utf-8")
     allowed = re.findall(r"--allow '?(\w+)(:\*)?", page)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.client.broker import URL_VARIABLE
+from sybline.client.environment import URL_VARIABLE
 from sybline.config import ConfigError, Loaded, load_settings
 from sybline.config.compat.original_names import NAMES
 from sybline.config.settings import KEYS, show_setting, value_of

@@ -163,3 +163,17 @@ async def test_a_password_has_the_permissions_of_its_user(site: Site) -> None:
     await site.api.add_user("bob", "ROOT")
     statuses = [(await site.ask("GET", "/members", None, **basic(user, user))).status for user in ("ann", "bob")]
     assert statuses == [403, 200]
+
+
+async def test_during_a_rotation_both_passwords_are_the_same_consumer(site: Site) -> None:
+    async def rotate(password: str) -> None:
+        user = {"username": "ann", "owner": {"name": "test"}, "password_version": "1", "grace_ms": 5_000}
+        assert (await site.ask("POST", "/Accounts/ApplyUser", {**user, "password": password})).status == 200
+
+    await rotate("old")
+    session = (await who_am_i(site, "ann", "old")).data["session"]
+    await rotate("new")
+    for password in ("old", "new", "old", "new"):
+        assert (await who_am_i(site, "ann", password)).data["session"] == session
+    site.api.clock.now_s += 6
+    assert [(await who_am_i(site, "ann", password)).status for password in ("old", "new")] == [401, 200]

@@ -12,6 +12,7 @@ from sybline.addresses import CLIENT_PORT
 from sybline.celery import urls
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.sharing import SharedBroker
+from sybline.client import environment
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
@@ -65,7 +66,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.timeout_s = _positive(options, timeout_name, TIMEOUT_S, (int, float))
         if "queue_size" in options:
             self.queue_size = _positive(options, "queue_size", 0, (int,))
-        tls = _load_tls(self.client.ssl) if self.client.ssl else None
+        tls = _load_tls(self.client.ssl)
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls)
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
         self.temporary = {}
@@ -101,8 +102,10 @@ def _positive(options: dict[str, Any], name: str, default: float, types: tuple[t
     return value
 
 
-def _load_tls(options: Any) -> Certificates:
-    """Read the files that `broker_use_ssl` names."""
+def _load_tls(options: Any) -> Certificates | None:
+    """Read the files that `broker_use_ssl` names, or else the CAs in the environment."""
+    if not options:
+        return environment.read_certificates() if environment.has_ca() else None
     if not isinstance(options, dict) or "ca_certs" not in options:
         raise ValueError('broker_use_ssl must name the CAs that members\' certificates are from: {"ca_certs": "FILE"}')
     pair = (Path(options["certfile"]), Path(options["keyfile"])) if options.get("certfile") else None

@@ -25,7 +25,10 @@ from sybline.cli.profiles import (
     parse_profile_name,
     read_profile,
 )
+from sybline.client import environment as variables
 from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.environment import PASSWORD_VARIABLE, URL_VARIABLE, USER_VARIABLE
+from sybline.client.url import Url
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:  # installed only with sybline[broker]
@@ -60,7 +63,7 @@ class OwnMember:
 def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, str]:
     """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
     file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
-    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment):
+    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment.keys() - {URL_VARIABLE}):
         return None, ""
     try:
         from sybline.config import ConfigError, load_settings
@@ -101,8 +104,7 @@ def _read_password(admin: "AdminSection") -> str:
 
 # --- arguments and credentials ---
 
-PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - names, not secrets; SYBLINE_… are settings of members
-TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name as well
+TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name, not a secret
 _DEFAULT_SERVER: Final = f"localhost:{CLIENT_PORT}"
 _DEFAULT_USER: Final = "sybline"
 
@@ -118,8 +120,8 @@ def add_connection_arguments(
     group = parser.add_argument_group(
         "connection",
         description="Without --server, a command that runs in a member's container or environment connects to that\n"
-        "member and takes its defaults from the member's settings. Elsewhere it uses the login that\n"
-        "`sybline login` saved.",
+        "member and takes its defaults from the member's settings. Elsewhere it uses $SYBLINE_URL and\n"
+        "the CAs in $SYB_CA, or else the login that `sybline login` saved.",
     )
     group.add_argument(
         "--server",
@@ -128,7 +130,7 @@ def add_connection_arguments(
         metavar="HOST[:PORT]",
         help=f"address of any member{'; repeatable' if has_several_servers else ''} (default: {_DEFAULT_SERVER})",
     )
-    group.add_argument("--user", metavar="NAME", help=f"user name (default: {_DEFAULT_USER})")
+    group.add_argument("--user", metavar="NAME", help=f"user name (default: ${USER_VARIABLE}, or {_DEFAULT_USER})")
     group.add_argument(
         "--password-file",
         type=trim_path,
@@ -186,15 +188,15 @@ def load_access(arguments: argparse.Namespace) -> Access:
         UsageError: there is no password or token and no terminal to prompt at, or a file is unusable.
         ProfileError: the saved login cannot be read.
     """
-    own, problem, profile = _find_defaults(arguments)
-    servers = _choose_servers(arguments, own, profile)
-    tls = _load_tls(arguments, own.tls if own else None)
-    user = arguments.user or (profile.user if profile else _DEFAULT_USER)
+    own, problem, profile, url = _find_defaults(arguments)
+    servers = _choose_servers(arguments, own, profile, url)
+    tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
+    user = arguments.user or (profile.user if profile else _default_user(url))
     if token := _load(arguments.token_file, TOKEN_VARIABLE):
         if not (trimmed := trim(token)).isascii() or not trimmed.isprintable():
             raise UsageError(f"{arguments.token_file or TOKEN_VARIABLE}: not a token")
         return Access(servers, user, "", trimmed, tls, uses_proxy=True)
-    password = _load(arguments.password_file, PASSWORD_VARIABLE)
+    password = _load_password(arguments, user, url)
     if not password and own and own.password and arguments.user in (None, own.user):
         return Access(servers, own.user, own.password, "", tls, uses_proxy=True)
     if not password and profile and user == profile.user:
@@ -235,13 +237,13 @@ def load_servers(arguments: argparse.Namespace) -> Access:
         UsageError: a file cannot be used.
         ProfileError: the saved login cannot be read.
     """
-    own, _, profile = _find_defaults(arguments)
-    tls = _load_tls(arguments, own.tls if own else None)
-    return Access(_choose_servers(arguments, own, profile), "", "", tls=tls, uses_proxy=True)
+    own, _, profile, url = _find_defaults(arguments)
+    tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
+    return Access(_choose_servers(arguments, own, profile, url), "", "", tls=tls, uses_proxy=True)
 
 
-def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, Profile | None]:
-    """Return the local member, the reason why its settings are invalid, and the saved login. Each may be missing.
+def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str, Profile | None, Url | None]:
+    """Return the local member, why its settings are invalid, the saved login, and the URL. Each may be missing.
 
     The saved login's certificates fill in for missing arguments. With --server and without a profile name, no saved
     login is used, because the address may belong to another cluster, which must not see the token.
@@ -249,7 +251,7 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
     Raises:
         UsageError: the named profile does not exist.
     """
-    own, problem, profile = None, "", None
+    own, problem, profile, url = None, "", None, None
     if name := arguments.profile or _named_by_environment():
         profile = read_profile(name, os.environ)
         if profile is None:
@@ -257,10 +259,29 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
             raise UsageError(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
         own, problem = find_own_member(os.environ)
-        profile = None if own or problem else read_profile(DEFAULT_PROFILE, os.environ)
+        url = None if own else _read_url()
+        profile = None if own or problem or url else read_profile(DEFAULT_PROFILE, os.environ)
     if profile is not None:
         _take_certificates(arguments, profile)
-    return own, problem, profile
+    return own, problem, profile, url
+
+
+def _read_url() -> Url | None:
+    try:
+        return variables.read_url()
+    except ValueError as error:
+        raise UsageError(str(error)) from error
+
+
+def _default_user(url: Url | None) -> str:
+    return (url.username if url else "") or variables.read_user() or _DEFAULT_USER
+
+
+def _load_password(arguments: argparse.Namespace, user: str, url: Url | None) -> str:
+    """Return the password in the file, else that of the URL's user, else that in the variable."""
+    if arguments.password_file is None and url and url.password and user == _default_user(url):
+        return url.password
+    return _load(arguments.password_file, PASSWORD_VARIABLE)
 
 
 def name_profile(arguments: argparse.Namespace) -> str:
@@ -280,10 +301,14 @@ def _named_by_environment() -> str:
         raise UsageError(f"{PROFILE_VARIABLE}: {error}") from error
 
 
-def _choose_servers(arguments: argparse.Namespace, own: OwnMember | None, profile: Profile | None) -> tuple[str, ...]:
+def _choose_servers(
+    arguments: argparse.Namespace, own: OwnMember | None, profile: Profile | None, url: Url | None = None
+) -> tuple[str, ...]:
     given = arguments.server
     if given:
         return tuple(given) if isinstance(given, list) else (given,)
+    if url:
+        return url.addresses
     return profile.servers if profile else (own.server if own else _DEFAULT_SERVER,)
 
 
@@ -340,20 +365,24 @@ def _take_certificates(arguments: argparse.Namespace, profile: Profile) -> None:
         arguments.cert, arguments.key = profile.cert, profile.key
 
 
-def _load_tls(files: argparse.Namespace | Profile, own: TlsPaths | None) -> Certificates | None:
-    """Return the certificates that the arguments or a saved login name, otherwise those of this machine's member."""
+def _load_tls(
+    files: argparse.Namespace | Profile, own: TlsPaths | None, *, may_use_variable: bool = False
+) -> Certificates | None:
+    """Return the certificates of the arguments or a saved login, else of the environment or the local member."""
     ca, cert, key = files.ca, files.cert, files.key
-    if (cert is None) != (key is None) or (cert is not None and ca is None):
+    is_in_variable = ca is None and may_use_variable and variables.has_ca()
+    if (cert is None) != (key is None) or (cert is not None and ca is None and not is_in_variable):
         raise UsageError("--cert and --key belong together, and to --ca")
     server_name = _read_server_name(own.server_certificate) if own else ""
-    if ca is None:
+    if ca is None and not is_in_variable:
         if own is None:
             return None
         ca, cert, key = own.ca, own.cert, own.key
     from sybline.tls.files import TlsFileError
 
+    pair = (cert, key) if cert and key else None
     try:
-        return load_certificates(ca, (cert, key) if cert and key else None, server_name=server_name)
+        return variables.read_certificates(pair) if ca is None else load_certificates(ca, pair, server_name=server_name)
     except TlsFileError as error:
         raise UsageError(str(error)) from error
 

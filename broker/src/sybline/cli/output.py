@@ -7,7 +7,7 @@ import base64
 import json
 import sys
 from argparse import Namespace
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.arguments import seconds
@@ -201,3 +201,11 @@ def _plain(field: Any, value: Any) -> Any:
         except UnicodeDecodeError:
             return f"base64:{base64.b64encode(value).decode()}"
     return value
+
+
+def with_owners(rows: Sequence[tuple[str, ...]], listed: Iterable[Any]) -> Sequence[tuple[str, ...]]:
+    """Return a table of queues or users with the column OWNER, if a controller manages any of them."""
+    owners = [each.owner.name for each in listed]
+    if not any(owners):
+        return rows
+    return [(*row, owner or "-") for row, owner in zip(rows, ("OWNER", *owners), strict=True)]

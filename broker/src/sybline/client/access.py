@@ -48,10 +48,19 @@ def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: 
     Raises:
         TlsFileError: a file cannot be read or used; the text names it.
     """
+    from sybline.tls.files import read_file
+
+    return parse_client_certificates(read_file(ca), ca, pair, server_name=server_name)
+
+
+def parse_client_certificates(
+    ca: bytes, source: Path, pair: tuple[Path, Path] | None, *, server_name: str = ""
+) -> Certificates:
+    """Like `load_certificates`, for CAs that were read from `source` already."""
     from sybline.tls.certificates import check_key, encode_certificates, parse_certificates
     from sybline.tls.files import read_file
 
-    trusted = encode_certificates(parse_certificates(read_file(ca), ca))
+    trusted = encode_certificates(parse_certificates(ca, source))
     if pair is None:
         return Certificates(trusted, server_name=server_name)
     cert, key = pair

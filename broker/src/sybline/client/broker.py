@@ -5,18 +5,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline.addresses import parse_member_address
-from sybline.client import compat, url
+from sybline.client import compat, environment, url
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
 from sybline.client.connection import DEFAULT_TIMEOUT_S
+from sybline.client.environment import PASSWORD_VARIABLE, URL_VARIABLE
 from sybline.client.queue_info import QueueInfo as QueueInfo  # for its old name
 from sybline.util.text import trim
 
-URL_VARIABLE: Final = "SYBLINE_URL"
-_PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret
-_DEFAULT_URL: Final = "sybline://sybline@localhost"
+_DEFAULT_URL: Final = url.Url((parse_member_address("localhost"),))
 
 
 class Broker(BaseBroker):
@@ -45,9 +44,10 @@ def connect(
     Args:
         addresses: One URL, as in `sybline://shop:password@orders-0:2221,orders-1:2221`, or "host:port" of any members.
             Default: the URL in the variable SYBLINE_URL.
-        username: Overrides the user of the URL. Default: "sybline".
+        username: Overrides the user of the URL. Default: the variable SYB_USER, or "sybline".
         password: Overrides the password of the URL. Default: the variable SYB_PASSWORD.
-        ca: A PEM file with the CAs of the members' certificates. It turns TLS on.
+        ca: A PEM file with the CAs of the members' certificates. It turns TLS on. Default: the PEM text in the
+            variable SYB_CA.
         certificate: PEM files of a client certificate and its key, for mutual TLS.
         timeout: Seconds that a call may take, with its retries while no member is available. Default: 60. With 0, a
             call is not retried; with `math.inf`, it is retried for ever.
@@ -55,19 +55,20 @@ def connect(
     Raises:
         ValueError: an address or the URL is invalid, a file cannot be read or used, or there is no password.
     """
-    if certificate and ca is None:
+    has_tls = ca is not None or environment.has_ca()
+    if certificate and not has_tls:
         raise ValueError("a certificate needs ca=…, the CAs of the members' certificates: without it there is no TLS")
     given = _read_addresses(addresses, has_login=bool(username and password))
-    password = password or given.password or os.environ.get(_PASSWORD_VARIABLE, "")
+    password = password or given.password or os.environ.get(PASSWORD_VARIABLE, "")
     access = Access(
         given.addresses,
-        trim(username) or given.username or "sybline",
+        trim(username) or given.username or environment.read_user() or "sybline",
         trim(password),
-        tls=None if ca is None else _load_certificates(ca, certificate),
+        tls=_load_certificates(ca, certificate) if has_tls else None,
         untrimmed_password=password,
     )
     if not access.password:
-        raise ValueError(f"no password: pass password=…, or set {_PASSWORD_VARIABLE} or {URL_VARIABLE}")
+        raise ValueError(f"no password: pass password=…, or set {PASSWORD_VARIABLE} or {URL_VARIABLE}")
     return Broker(access, timeout=timeout)
 
 
@@ -80,8 +81,7 @@ def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
         if len(addresses) > 1:
             raise ValueError("pass one URL, and separate its members by commas: sybline://USER:PASSWORD@HOST,HOST")
         return url.parse_url(addresses[0], name="the URL")
-    variable = "" if addresses and has_login else trim(os.environ.get(URL_VARIABLE, ""))
-    found = url.parse_url(variable or _DEFAULT_URL, name=URL_VARIABLE)
+    found = (None if addresses and has_login else environment.read_url()) or _DEFAULT_URL
     return url.Url(tuple(map(parse_member_address, addresses)) or found.addresses, found.username, found.password)
 
 
@@ -89,10 +89,11 @@ def __getattr__(name: str) -> Any:
     return compat.find_old_class(name, globals())
 
 
-def _load_certificates(ca: Path | str, certificate: tuple[Path | str, Path | str] | None) -> Certificates:
+def _load_certificates(ca: Path | str | None, certificate: tuple[Path | str, Path | str] | None) -> Certificates:
     from sybline.tls.files import TlsFileError
 
+    pair = certificate and (Path(certificate[0]), Path(certificate[1]))
     try:
-        return load_certificates(Path(ca), certificate and (Path(certificate[0]), Path(certificate[1])))
+        return environment.read_certificates(pair) if ca is None else load_certificates(Path(ca), pair)
     except TlsFileError as error:
         raise ValueError(str(error)) from error

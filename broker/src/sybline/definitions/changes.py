@@ -64,6 +64,14 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
     Raises:
         InvalidDefinitions: no calls can do that.
     """
+    skipped = [
+        f"{section.removesuffix('s')} {name} is left alone, because it belongs to {manager}"
+        for (section, name), manager in current.managers.items()
+        if name in getattr(wanted, section)
+    ]
+    managed_users = (user for name, user in current.users.items() if ("users", name) in current.managers)
+    held_roles = {role for user in managed_users for role in user["roles"]}
+    current, wanted = current.without(current.managers), wanted.without(current.managers)
     users = {name: [*_change_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
     own = users.pop(caller, [])
     changes = [
@@ -71,17 +79,17 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         *_change_roles(current.roles, wanted.roles),
         *(change for each in users.values() for change in each),
         *(change for change in own if not _restricts_user(change)),
-        *_change_queues(current, wanted),
+        *change_queues(current, wanted),
         *(_delete_queues(current, wanted) if delete else ()),
         *(_delete_users(current, wanted, caller) if delete else ()),
         *(_reset_settings(current, wanted) if delete else ()),
     ]
     # The caller keeps its permissions for as long as it can. It must give up a role before that can be deleted.
     last = sorted(filter(_restricts_user, own), key=_rank_restriction)
-    roles = [*_delete_roles(current, wanted)] if delete else []
+    roles = [*_delete_roles(current, wanted, held_roles)] if delete else []
     early = [change for change in last if roles and _role_of(change) in current.roles.keys() - wanted.roles.keys()]
     changes += [*early, *roles, *(change for change in last if change not in early)]
-    return ChangePlan(changes, [*_warn(current, wanted, delete=delete)])
+    return ChangePlan(changes, [*skipped, *_warn(current, wanted, delete=delete)])
 
 
 def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[str]:
@@ -177,7 +185,12 @@ def _rank_restriction(change: Change) -> int:
 
 
 # --- queues ---
-def _change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the changes after which the cluster has the wanted queues, whoever manages them.
+
+    Raises:
+        InvalidDefinitions: no calls can do that.
+    """
     defaults = QueueOptions.from_settings({**current.settings, **wanted.settings}).to_keys()
     for name, given in wanted.queues.items():
         has = current.queues.get(name)
@@ -295,8 +308,8 @@ def _delete_users(current: Definitions, wanted: Definitions, caller: str) -> Ite
         yield Change(f"delete user {name}", "Accounts.DeleteUser", request)
 
 
-def _delete_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]:
-    for name in sorted(current.roles.keys() - wanted.roles.keys()) if "roles" in wanted.sections else ():
+def _delete_roles(current: Definitions, wanted: Definitions, spared: set[str]) -> Iterator[Change]:
+    for name in sorted(current.roles.keys() - wanted.roles.keys() - spared) if "roles" in wanted.sections else ():
         request = accounts_pb2.DeleteRoleRequest(name=name)
         yield Change(f"delete role {name}", "Accounts.DeleteRole", request)
 

@@ -15,11 +15,12 @@ In memory and in exports, a limit has its released key (`QueueField.key`), so th
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sybline import limits
 from sybline.queue_options import FIELDS, QueueOptions
+from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 Definition = dict[str, Any]
@@ -49,6 +50,16 @@ class Definitions:
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
     pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
     state_version: int = 0  # determines which commands all its members support
+    # The controllers that manage objects, by section and name. No file changes or deletes these objects.
+    managers: Mapping[tuple[str, str], str] = field(default_factory=dict)
+
+    def without(self, managers: Mapping[tuple[str, str], str]) -> "Definitions":
+        """Return these definitions without the objects that controllers manage."""
+        queues, roles, users = (
+            {name: each for name, each in getattr(self, section).items() if (section, name) not in managers}
+            for section in ("queues", "roles", "users")
+        )
+        return replace(self, queues=queues, roles=roles, users=users)
 
     def find_owner(self, queue: str) -> str | None:
         """Return the queue whose dead-letter queue has this name, if there is one."""
@@ -91,15 +102,16 @@ def define(
     settings: admin_pb2.ListSettingsResponse,
 ) -> Definitions:
     """Return the definitions of a cluster, without its built-in roles."""
-    queues = [*queues]
+    queues, roles = [*queues], [*roles]
+    empty_roles = {role.name for role in roles if not role.rights}
     return Definitions(
         queues={queue.name: _define_queue(queue) for queue in queues},
         roles={
             role.name: {right.action: _define_right(right) for right in role.rights}
             for role in roles
-            if not role.built_in
+            if not role.built_in and role.rights  # Only a managed user's own role can be empty.
         },
-        users={user.name: _define_user(user) for user in users.users},
+        users={user.name: _define_user(user, empty_roles) for user in users.users},
         settings={setting.name: setting.value for setting in settings.settings},
         chosen=frozenset(
             setting.name for setting in settings.settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
@@ -107,6 +119,11 @@ def define(
         stored={queue.name: _count_messages(queue) for queue in queues},
         pepper_ids=frozenset(users.pepper_ids),
         state_version=settings.state_version,
+        managers={
+            **{("queues", queue.name): queue.owner.name for queue in queues if queue.owner.name},
+            **{("users", user.name): user.owner.name for user in users.users if user.owner.name},
+            **{("roles", own_role(user.name)): user.owner.name for user in users.users if user.owner.name},
+        },
     )
 
 
@@ -126,9 +143,9 @@ def _define_queue(queue: queues_pb2.Queue) -> Definition:
     return defined
 
 
-def _define_user(user: accounts_pb2.User) -> Definition:
+def _define_user(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
-    return {"roles": [*user.roles], **password_hash}
+    return {"roles": [role for role in user.roles if role not in empty_roles], **password_hash}
 
 
 def _define_right(right: accounts_pb2.Right) -> Definition:

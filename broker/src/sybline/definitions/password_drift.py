@@ -57,6 +57,8 @@ class PasswordDriftCheck:
             return
         found = []
         for user, defined in definitions.wanted.users.items():
+            if self._machine().user_owner(user) is not None:  # its owner sets the password
+                continue
             is_same = self._is_current_hash(user, defined.get("password_hash"))
             try:
                 if file := defined.get("password_file"):

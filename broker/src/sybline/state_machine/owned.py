@@ -6,6 +6,7 @@ Each names the owner that the controller expects, so of two controllers only one
 from msgspec import structs
 
 from sybline import limits
+from sybline.role_names import own_role
 from sybline.state_machine.access import ROLE_PREFIX, authorise, unlist
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import roles
@@ -96,7 +97,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     if rejected is not None:
         return rejected
     roles.check_permissions(command.permissions)
-    own = Role(roles.own_role(command.username), command.raw, command.permissions)
+    own = Role(own_role(command.username), command.raw, command.permissions)
 
     def change() -> AnyReply:
         user = state.accounts.user(command.username)
@@ -132,7 +133,7 @@ def _check_apply(state: State, command: ApplyUser) -> Rejected | None:
 
 
 def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
-    own_name = roles.own_role(command.username)
+    own_name = own_role(command.username)
     for name in command.roles:
         if state.accounts.role(name) is None:
             return Rejected(Reason.ROLE_NOT_FOUND, name)
@@ -228,7 +229,7 @@ def _decide_deletion(state: State, meta: Meta, caller: Caller, username: str) ->
 
     def change() -> AnyReply:
         delete()
-        role = state.accounts.role(roles.own_role(username))
+        role = state.accounts.role(own_role(username))
         if role is not None and not role.user_count:
             state.accounts.remove_role(role)
             unlist(state, ROLE_PREFIX + role.name)

@@ -7,7 +7,8 @@ from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
 from sybline.api.gate import Gate
 from sybline.api.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
-from sybline.state_machine.accounts.roles import ROOT, own_role
+from sybline.role_names import own_role
+from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,

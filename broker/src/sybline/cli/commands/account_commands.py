@@ -6,8 +6,9 @@ from contextlib import suppress
 from typing import Final
 
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.output import CommandResult, format_duration, format_table
+from sybline.cli.output import CommandResult, format_duration, format_table, with_owners
 from sybline.client.listing import list_all
+from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, mq_pb2
 
@@ -15,7 +16,6 @@ _PUBLISHING: Final = ("SubmitMessage", "SubmitBatchedMessages")
 _CONSUMING: Final = ("GetMessages", "Ack", "BatchAck")
 _OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
 _DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
-_OWN_ROLE: Final = "user."  # prefix of the per-user role that holds the permissions of --producer and --consumer
 
 
 async def list_users(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -25,7 +25,7 @@ async def list_users(client: MemberClient, arguments: Namespace) -> CommandResul
     )
     rows = [("USER", "SESSIONS", "ROLES")]
     rows += [(user.name, str(user.sessions), ", ".join(user.roles) or "-") for user in found.users]
-    return CommandResult(found, "\n".join(format_table(rows)))
+    return CommandResult(found, "\n".join(format_table(with_owners(rows, found.users))))
 
 
 async def add_user(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -52,7 +52,7 @@ async def allow_user(client: MemberClient, arguments: Namespace) -> CommandResul
     """Add permissions to the user's own role."""
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("nothing to allow: give --producer or --consumer")
-    role = await _allow(client, arguments, await _find_role(client, _OWN_ROLE + arguments.name))
+    role = await _allow(client, arguments, await _find_role(client, own_role(arguments.name)))
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
     response = await client.call_with_retries("Accounts.AssignRole", request)
     return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
@@ -71,7 +71,7 @@ async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[st
 
 async def _allow(client: MemberClient, arguments: Namespace, role: pb.Role | None) -> str:
     """Create the own role of a user, or add to `role`, and return its name."""
-    name: str = _OWN_ROLE + arguments.name
+    name: str = own_role(arguments.name)
     rights = {right.action: right for right in role.rights} if role is not None else {}
     for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
         for action in actions if entities else ():
@@ -90,7 +90,7 @@ async def _find_role(client: MemberClient, name: str) -> pb.Role | None:
 async def remove_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a user, and the role that only it had."""
     response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
-    role = await _find_role(client, _OWN_ROLE + arguments.name)
+    role = await _find_role(client, own_role(arguments.name))
     if role is not None and not role.users:
         await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
     return CommandResult(response, f"user {arguments.name} is deleted")

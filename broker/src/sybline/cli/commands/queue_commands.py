@@ -9,7 +9,7 @@ from typing import Final
 from sybline.cli.commands.queue_status import consumer_lines, status_rows
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.output import CommandResult, format_bytes, format_duration, format_table, format_text
+from sybline.cli.output import CommandResult, format_bytes, format_duration, format_table, format_text, with_owners
 from sybline.client.listing import list_all
 from sybline.queue_options import FIELDS, QueueOptions
 from sybline.util.text import escape_controls
@@ -39,7 +39,8 @@ async def list_queues(client: MemberClient, arguments: Namespace) -> CommandResu
                 str(counts.consumers),
             )
         )
-    return CommandResult(found, "\n".join(format_table(rows)) if found.queues else "no queues")
+    table = format_table(with_owners(rows, found.queues))
+    return CommandResult(found, "\n".join(table) if found.queues else "no queues")
 
 
 async def show(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -247,6 +248,7 @@ def _describe(queue: pb.Queue) -> str:
     counts, totals = queue.counts, queue.totals
     rows = [
         ("queue", queue.name),
+        *([("owner", queue.owner.name)] if queue.owner.name else []),
         ("routing keys", ", ".join(queue.routing_keys) or "none"),
         ("limits", _describe_limits(queue)),
         ("failed messages", _describe_failures(queue)),

@@ -20,7 +20,7 @@ const STATS = {
 };
 
 /** Describe the limits and bindings of a queue, and the messages that are neither ready nor leased. */
-function describe({ limits, routing_keys: keys, dead_letter_queue: letters, counts }) {
+function describe({ limits, routing_keys: keys, dead_letter_queue: letters, counts, owner }) {
   const limit = ({ key, label, unit }) => `${label}: ${(unit === "bytes" ? bytes : count)(Number(limits[key]))}`;
   const last = `${letters ? `moved to ${letters}` : "deleted"} after the last attempt`;
   return [
@@ -29,6 +29,7 @@ function describe({ limits, routing_keys: keys, dead_letter_queue: letters, coun
     `routing keys: ${keys.join(", ") || "none"}`,
     Number(counts.delayed) && `${messages(counts.delayed)} delayed`,
     Number(counts.waiting) && `${messages(counts.waiting)} waiting for room in ${letters}`,
+    owner && `managed by ${owner.name}, which undoes changes made here`,
   ]
     .filter(Boolean)
     .join(" · ");

@@ -74,7 +74,7 @@ export function usersPage(main) {
   const userRow = (one, known) =>
     h(
       "tr",
-      h("td.name", one.name),
+      h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h("td", one.roles.join(", ") || "none"),
       h("td.n.wide", String(one.sessions)),
       h(

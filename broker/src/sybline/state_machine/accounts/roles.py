@@ -111,11 +111,6 @@ def check_permissions(permissions: tuple[Permission, ...]) -> None:
             raise ValueError(f"permission {action} takes no entity")
 
 
-def own_role(username: str) -> str:
-    """Return the name of the role that holds the permissions of just this user."""
-    return f"user.{username}"
-
-
 # --- the built-in ones ---
 ROOT: Final = "ROOT"
 DENY: Final = "DENY"  # Overrides every allow, so a user with this role is disabled.

@@ -1,0 +1,61 @@
+"""The variables of a SyblineUser's Secret are all that a command or a program needs."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import grpc
+import pytest
+
+import sybline
+from sybline.cli.main import main
+from tests.support.api_server import Api, serving_api
+from tests.support.certificates import Authority
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def secured(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
+    """Serve with TLS, and describe the user ann in the environment."""
+    authority = Authority()
+    member = authority.issue()
+    async with serving_api(credentials=grpc.ssl_server_credentials([(member.key, member.certificate)])) as api:
+        await api.add_user("ann", "ROOT")
+        monkeypatch.setenv("SYBLINE_URL", f"sybline://ann:ann@{api.address}")
+        monkeypatch.setenv("SYB_CA", authority.pem.decode())
+        yield api
+
+
+async def test_programs_and_commands_need_no_arguments(secured: Api, capsys: pytest.CaptureFixture[str]) -> None:
+    async with sybline.connect() as broker:
+        await broker.create_queue("orders")
+
+    def publish() -> None:
+        with sybline.connect().blocking() as blocking:
+            blocking.publish("orders", b"one")
+
+    await asyncio.to_thread(publish)
+    assert await asyncio.to_thread(main, ["consume", "--count=1", "orders"]) == 0
+    assert await asyncio.to_thread(main, ["whoami"]) == 0
+    printed = capsys.readouterr().out
+    assert ("one" in printed, "ann" in printed) == (True, True)
+
+
+async def test_the_login_may_stand_beside_the_url(secured: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("SYBLINE_URL", f"sybline://{secured.address}"), ("SYB_USER", "ann"), ("SYB_PASSWORD", "ann")):
+        monkeypatch.setenv(name, value)
+    async with sybline.connect() as broker:
+        await broker.create_queue("orders")
+    assert await asyncio.to_thread(main, ["queues", "show", "orders"]) == 0
+
+
+@pytest.mark.parametrize("variable", ["SYBLINE_URL", "SYB_CA"])
+def test_an_unusable_variable_is_named(
+    variable: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("SYB_PASSWORD", "secret")
+    monkeypatch.setenv(variable, "/etc/ca.crt")
+    with pytest.raises(ValueError, match=variable):
+        sybline.connect()
+    assert main(["queues", "list"]) == 2
+    assert variable in capsys.readouterr().err
