@@ -19,6 +19,7 @@ import yaml
 
 from charts import dashboards
 from sybline_operator.json_object import Json
+from sybline_operator.resource.definitions import read_crds
 
 CHARTS: Final = Path(__file__).parent
 SOURCE: Final = CHARTS.parent / "operator/src/sybline_operator/resource/crd.yaml"
@@ -68,11 +69,10 @@ def versioned_files() -> dict[Path, str]:
 
 
 def definition() -> str:
-    """Return the template of the resource definition."""
-    name = "  name: syblineclusters.sybline.io\n"
-    text = SOURCE.read_text(encoding="utf-8")
-    assert text.count(name) == 1
-    kept = text.replace(name, f"{name}  annotations:\n{_KEPT}")
+    """Return the template of the resource definitions."""
+    crds = read_crds()
+    kept, count = re.subn(r"(?m)^  name: \w+\.sybline\.io\n", rf"\g<0>  annotations:\n{_KEPT}", "---\n".join(crds))
+    assert count == len(crds)
     return f"{{{{- if .Values.crd.install }}}}\n{kept}{{{{- end }}}}\n"
 
 

@@ -825,6 +825,28 @@ spec:
                         NetworkPolicy peers that may scrape the metrics. If absent, all are allowed; an empty list
                         allows none. The metrics port also serves REST if clients is absent or includes all of these
                         peers.
+                tenants:
+                  description: >-
+                    Other namespaces whose SyblineQueues and SyblineUsers this cluster accepts. A namespace may have
+                    several entries. A change restarts no member.
+                  type: array
+                  maxItems: 1000
+                  items:
+                    type: object
+                    required: [namespace, prefix]
+                    properties:
+                      namespace:
+                        description: Name of the namespace.
+                        type: string
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      prefix:
+                        description: >-
+                          Its queues, routing keys and permissions must begin with this text. End it with a separator,
+                          as in "shop.", because "shop" also matches "shopping". An empty prefix allows every name.
+                        type: string
+                        maxLength: 128
+                        pattern: ^[^,*\s]*$
                 paused:
                   description: Pauses reconciliation. Members keep serving.
                   type: boolean
@@ -956,10 +978,377 @@ spec:
                       message: {type: string, description: Human-readable details.}
                       observedGeneration: {type: integer, format: int64, description: The generation of the resource that the condition is about.}
                       lastTransitionTime: {type: string, format: date-time, description: Time of the last change of status.}
+---
+# Source: sybline-operator/templates/crd.yaml
+# The definition of SyblineQueue. The operator checks what a schema cannot, and reports it in the condition Ready.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblinequeues.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineQueue
+    listKind: SyblineQueueList
+    plural: syblinequeues
+    singular: syblinequeue
+    shortNames: [sybq]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - {name: Cluster, type: string, jsonPath: .spec.cluster.name}
+        - {name: Queue, type: string, jsonPath: .status.queue}
+        - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+        - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
+        - {name: Backlog, type: integer, jsonPath: .status.backlog}
+        - {name: Dead letters, type: integer, jsonPath: .status.deadLetters}
+        - {name: On delete, type: string, jsonPath: .spec.onDelete, priority: 1}
+        - {name: Message, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].message', priority: 1}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: A queue of a SyblineCluster, with its limits and bindings.
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              description: Desired state of the queue. Changes that are made in the broker by hand are undone.
+              type: object
+              required: [cluster]
+              x-kubernetes-validations:
+                - rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                  message: a queue cannot be renamed; create another SyblineQueue
+                - rule: self.deadLetters == oldSelf.deadLetters
+                  message: deadLetters cannot be changed; create another queue
+                - rule: self.deadLetters || !has(self.deadLetterQueue)
+                  message: deadLetterQueue needs deadLetters to be true
+              properties:
+                cluster:
+                  description: The SyblineCluster. It cannot be changed.
+                  type: object
+                  required: [name]
+                  x-kubernetes-validations:
+                    - rule: self == oldSelf
+                      message: the cluster cannot be changed; delete the resource and apply it again
+                  properties:
+                    name:
+                      description: Name of the SyblineCluster.
+                      type: string
+                      maxLength: 52
+                      pattern: &label ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    namespace:
+                      description: >-
+                        Its namespace. Defaults to this resource's. A cluster in another namespace must list this one in
+                        spec.tenants.
+                      type: string
+                      maxLength: 63
+                      pattern: *label
+                name:
+                  description: Name of the queue in the broker. Defaults to the resource's name. It cannot be changed.
+                  type: string
+                  maxLength: 255
+                  pattern: &name '^[^,*\s]([^,*\x00-\x1f]*[^,*\s])?$'
+                routingKeys:
+                  description: The routing keys whose messages the queue receives. Defaults to the queue's name.
+                  type: array
+                  minItems: 1
+                  maxItems: 256
+                  x-kubernetes-list-type: set
+                  items: {type: string, maxLength: 255, pattern: *name}
+                maxMessages: &messages
+                  description: >-
+                    Maximum queue length, including unacked messages; a full queue rejects publishes. Defaults to the
+                    cluster setting queues.messages.
+                  type: integer
+                  format: int64
+                  minimum: 1
+                  maximum: 4294967295
+                maxBytes: &bytes
+                  description: >-
+                    Maximum total size of the message bodies, such as 1Gi; 0 means no limit. Defaults to the cluster
+                    setting queues.bytes.
+                  x-kubernetes-int-or-string: true
+                  anyOf: [{type: integer}, {type: string}]
+                  minimum: 0
+                  maxLength: 24
+                  pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
+                maxAttempts:
+                  description: >-
+                    Failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue; 0
+                    means no limit. Defaults to the cluster setting queues.deliveries.
+                  type: integer
+                  format: int64
+                  minimum: 0
+                  maximum: 4294967295
+                deadLetters:
+                  description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
+                  type: boolean
+                  default: false
+                deadLetterQueue:
+                  description: Limits of the dead-letter queue.
+                  type: object
+                  properties:
+                    maxMessages: {<<: *messages, description: Maximum number of dead letters. Defaults to the queue's limit.}
+                    maxBytes: {<<: *bytes, description: Maximum total size of dead letters. Defaults to the queue's limit.}
+                producers: &access
+                  description: >-
+                    Restricts publishing to these users, or to role:NAME. An empty list lifts the restriction. Without
+                    this field, the access list stays as it is.
+                  type: array
+                  maxItems: 256
+                  x-kubernetes-list-type: set
+                  items: {type: string, minLength: 1, maxLength: 260}
+                consumers:
+                  <<: *access
+                  description: Like producers, for consuming from the queue and from its dead-letter queue.
+                onDelete:
+                  description: >-
+                    What happens to the queue when this resource is deleted. Retain keeps it with its messages.
+                    DeleteIfEmpty deletes it as soon as it and its dead-letter queue are empty. Delete also deletes the
+                    messages, provided that the operator runs at that moment; otherwise it acts like DeleteIfEmpty.
+                  type: string
+                  enum: [Retain, DeleteIfEmpty, Delete]
+                  default: Retain
+            status:
+              description: Observed state of the queue. The counts are absent while they are not known.
+              type: object
+              properties:
+                queue: {type: string, description: Name of the queue in the broker.}
+                backlog: {type: integer, format: int64, description: Ready plus unacked messages.}
+                ready: {type: integer, format: int64, description: Messages that can be delivered now.}
+                unacked: {type: integer, format: int64, description: Messages that are delivered and not acked yet.}
+                deadLetters: {type: integer, format: int64, description: Messages in the dead-letter queue.}
+                countsChangedAt: {type: string, format: date-time, description: When the counts were last written.}
+                observedGeneration:
+                  description: The generation of the spec that this status describes.
+                  type: integer
+                  format: int64
+                appliedGeneration:
+                  description: The last generation of the spec that was applied completely.
+                  type: integer
+                  format: int64
+                lastDrift:
+                  description: The last change that was made in the broker by hand, and that the operator undid.
+                  type: object
+                  properties:
+                    time: {type: string, format: date-time, description: When it was repaired.}
+                    message: {type: string, description: What was repaired.}
+                conditions:
+                  description: The condition Ready. If it is false, its reason and message say why.
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string, description: Always Ready.}
+                      status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
+                      reason: {type: string, description: The cause in one word.}
+                      message: {type: string, description: The cause and the remedy.}
+                      observedGeneration: {type: integer, format: int64, description: The generation that was checked.}
+                      lastTransitionTime: {type: string, format: date-time, description: When the status last changed.}
+---
+# Source: sybline-operator/templates/crd.yaml
+# The definition of SyblineUser. The operator checks what a schema cannot, and reports it in the condition Ready.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblineusers.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineUser
+    listKind: SyblineUserList
+    plural: syblineusers
+    singular: syblineuser
+    shortNames: [sybu]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - {name: Cluster, type: string, jsonPath: .spec.cluster.name}
+        - {name: User, type: string, jsonPath: .status.username}
+        - {name: Secret, type: string, jsonPath: .status.secretName}
+        - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+        - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
+        - {name: Message, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].message', priority: 1}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              description: Desired state of the user. Changes that are made in the broker by hand are undone.
+              type: object
+              required: [cluster]
+              x-kubernetes-validations:
+                - rule: has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)
+                  message: a user cannot be renamed; create another SyblineUser
+                - rule: "!has(self.passwordFrom) || !has(self.rotatePassword)"
+                  message: rotatePassword is for generated passwords; with passwordFrom, change that Secret
+              properties:
+                cluster:
+                  description: The SyblineCluster. It cannot be changed.
+                  type: object
+                  required: [name]
+                  x-kubernetes-validations:
+                    - rule: self == oldSelf
+                      message: the cluster cannot be changed; delete the resource and apply it again
+                  properties:
+                    name:
+                      description: Name of the SyblineCluster.
+                      type: string
+                      maxLength: 52
+                      pattern: &label ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    namespace:
+                      description: >-
+                        Its namespace. Defaults to this resource's. A cluster in another namespace must list this one in
+                        spec.tenants.
+                      type: string
+                      maxLength: 63
+                      pattern: *label
+                username:
+                  description: Name of the user in the broker. Defaults to NAMESPACE.NAME. It cannot be changed.
+                  type: string
+                  maxLength: 128
+                  pattern: '^[!-$&-+\-.0-9;-~]+$'
+                publish: &entities
+                  description: The routing keys to which the user may publish. A trailing * matches a prefix.
+                  type: array
+                  maxItems: 64
+                  x-kubernetes-list-type: set
+                  items: {type: string, maxLength: 255, pattern: '^(\*|[^,*\s]([^,*\x00-\x1f]*[^,\s])?)$'}
+                consume:
+                  <<: *entities
+                  description: The queues from which the user may consume. A trailing * matches a prefix.
+                manage:
+                  <<: *entities
+                  description: The queues that the user may peek at, purge and redrive. A trailing * matches a prefix.
+                roles:
+                  description: >-
+                    Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed
+                    only in the cluster's own namespace.
+                  type: array
+                  maxItems: 16
+                  x-kubernetes-list-type: set
+                  items: {type: string, minLength: 2, maxLength: 255}
+                  x-kubernetes-validations:
+                    - rule: "!('ROOT' in self)"
+                      message: the role ROOT cannot be assigned by a resource
+                secretName:
+                  description: >-
+                    The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA.
+                    Defaults to the resource's name.
+                  type: string
+                  maxLength: 253
+                  pattern: &secret ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                passwordFrom:
+                  description: >-
+                    A Secret in this namespace that has the password. A change there rotates it. Without this field, the
+                    password is generated.
+                  type: object
+                  required: [name]
+                  properties:
+                    name: {type: string, description: Name of the Secret., maxLength: 253, pattern: *secret}
+                    key: {type: string, description: Key of the password., default: password, minLength: 1, maxLength: 253}
+                rotatePassword:
+                  description: Set this to any new text, such as the date, to generate a new password.
+                  type: string
+                  maxLength: 63
+                passwordGracePeriod:
+                  description: >-
+                    How long the previous password is still accepted after a rotation, such as 0s, 30m or 24h. Restart
+                    the pods that use the Secret within this time.
+                  type: string
+                  default: 24h
+                  maxLength: 9
+                  pattern: ^[0-9]+[hms]$
+                  x-kubernetes-validations:
+                    - rule: "!self.matches('^[0-9]+[hms]$') || duration(self) <= duration('8760h')"
+                      message: the grace period is at most 8760h
+                commonMetadata:
+                  description: Labels and annotations of the Secret.
+                  type: object
+                  properties:
+                    labels:
+                      description: Labels of the Secret.
+                      type: object
+                      maxProperties: 64
+                      additionalProperties: {type: string, maxLength: 63}
+                    annotations:
+                      description: Annotations of the Secret.
+                      type: object
+                      maxProperties: 64
+                      additionalProperties: {type: string}
+                onDelete:
+                  description: Whether the user and its Secret are deleted together with this resource.
+                  type: string
+                  enum: [Delete, Retain]
+                  default: Delete
+            status:
+              description: Observed state of the user.
+              type: object
+              properties:
+                username: {type: string, description: Name of the user in the broker.}
+                secretName: {type: string, description: Name of the Secret.}
+                secretVersion: {type: string, description: The resourceVersion of the Secret whose password is effective.}
+                previousPasswordUntil:
+                  description: Until when the previous password is accepted. It is absent if there is none.
+                  type: string
+                  format: date-time
+                observedGeneration:
+                  description: The generation of the spec that this status describes.
+                  type: integer
+                  format: int64
+                appliedGeneration:
+                  description: The last generation of the spec that was applied completely.
+                  type: integer
+                  format: int64
+                lastDrift:
+                  description: The last change that was made in the broker by hand, and that the operator undid.
+                  type: object
+                  properties:
+                    time: {type: string, format: date-time, description: When it was repaired.}
+                    message: {type: string, description: What was repaired.}
+                conditions:
+                  description: The condition Ready. If it is false, its reason and message say why.
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string, description: Always Ready.}
+                      status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
+                      reason: {type: string, description: The cause in one word.}
+                      message: {type: string, description: The cause and the remedy.}
+                      observedGeneration: {type: integer, format: int64, description: The generation that was checked.}
+                      lastTransitionTime: {type: string, format: date-time, description: When the status last changed.}
 
 ---
 # Source: sybline-operator/templates/access.yaml
-# Users who may view or edit a namespace may also view or edit its clusters.
+# Users who may view or edit a namespace may also view or edit its clusters, queues and users.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -973,6 +1362,9 @@ metadata:
 rules:
   - apiGroups: [sybline.io]
     resources: [syblineclusters, syblineclusters/status, syblineclusters/scale]
+    verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status]
     verbs: [get, list, watch]
 ---
 # Source: sybline-operator/templates/access.yaml
@@ -988,7 +1380,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [sybline.io]
-    resources: [syblineclusters, syblineclusters/scale]
+    resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers]
     verbs: [create, update, patch, delete, deletecollection]
 
 ---
@@ -1007,7 +1399,13 @@ rules:
     resources: [syblineclusters]
     verbs: [get, list, watch]
   - apiGroups: [sybline.io]
-    resources: [syblineclusters/status]
+    resources: [syblinequeues, syblineusers]
+    verbs: [list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinequeues]
+    verbs: [get]
+  - apiGroups: [sybline.io]
+    resources: [syblineclusters/status, syblinequeues/status, syblineusers/status]
     verbs: [patch]
   - apiGroups: [apps]
     resources: [statefulsets]

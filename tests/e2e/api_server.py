@@ -3,10 +3,12 @@
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
-from importlib import resources
 from typing import Any
 
+import yaml
+
 from sybline_operator.names import GROUP, KIND, VERSION, Names
+from sybline_operator.resource.definitions import read_crds
 from tests.e2e.definitions import define
 from tests.e2e.installation import create_namespace
 from tests.e2e.kube import Json, Kube, run
@@ -16,9 +18,9 @@ NOWHERE = {"nodeSelector": {"sybline.io/no-such-node": "true"}}
 
 
 def define_clusters() -> None:
-    """Put the operator's own resource definition in place."""
-    crd = resources.files("sybline_operator.resource").joinpath("crd.yaml").read_text()
-    define(crd, f"syblineclusters.{GROUP}")
+    """Put the operator's own resource definitions in place."""
+    for crd in read_crds():
+        define(crd, yaml.safe_load(crd)["metadata"]["name"])
 
 
 @contextmanager

@@ -78,10 +78,11 @@ def test_every_alert_says_somewhere_what_to_do() -> None:
 def test_no_tool_prunes_the_definition_for_with_it_every_cluster_would_go() -> None:
     """Argo CD and Flux ignore Helm's policy when they delete what is no longer in Git."""
     text = generate.definition().split("\n", 1)[1].removesuffix("{{- end }}\n")
-    annotations = yaml.safe_load(text)["metadata"]["annotations"]
-    assert annotations["helm.sh/resource-policy"] == "keep"
-    assert annotations["argocd.argoproj.io/sync-options"] == "Prune=false"
-    assert annotations["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
+    for crd in yaml.safe_load_all(text):
+        annotations = crd["metadata"]["annotations"]
+        assert annotations["helm.sh/resource-policy"] == "keep"
+        assert annotations["argocd.argoproj.io/sync-options"] == "Prune=false"
+        assert annotations["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
 
 
 def test_users_who_may_view_or_edit_a_namespace_may_do_so_with_its_clusters() -> None:

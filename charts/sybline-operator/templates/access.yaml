@@ -1,5 +1,5 @@
 {{- if .Values.crd.install }}
-# Users who may view or edit a namespace may also view or edit its clusters.
+# Users who may view or edit a namespace may also view or edit its clusters, queues and users.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -11,6 +11,9 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblineclusters, syblineclusters/status, syblineclusters/scale]
     verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -21,6 +24,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [sybline.io]
-    resources: [syblineclusters, syblineclusters/scale]
+    resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers]
     verbs: [create, update, patch, delete, deletecollection]
 {{- end }}

@@ -6,11 +6,11 @@ import logging
 import os
 import socket
 import sys
-from importlib import resources
 from importlib.metadata import version
 from typing import Final
 
 from sybline.util.text import trim
+from sybline_operator.resource.definitions import read_crds
 
 IMAGE_VARIABLE: Final = "SYBLINE_OPERATOR_BROKER_IMAGE"
 DEFAULT_IMAGE: Final = f"sybline:{version('sybline')}"
@@ -41,7 +41,7 @@ def main() -> int:
     )
     run.add_argument("--log-level", type=trim, default="info", choices=("debug", "info", "warning", "error"))
     run.set_defaults(run=_run)
-    crd = commands.add_parser("crd", help="print the CRD", allow_abbrev=False)
+    crd = commands.add_parser("crd", help="print the CRDs", allow_abbrev=False)
     crd.set_defaults(run=_print_crd)
     arguments = parser.parse_args()
     try:
@@ -82,8 +82,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 
 def _print_crd(_: argparse.Namespace) -> int:
-    text = resources.files("sybline_operator.resource").joinpath("crd.yaml").read_text()
-    sys.stdout.write(text)
+    sys.stdout.write("---\n".join(read_crds()))
     return 0
 
 

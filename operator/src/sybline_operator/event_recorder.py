@@ -51,20 +51,22 @@ class EventRecorder:
                 self._write("Warning", fact.reason, fact.message)
 
     def _write(self, kind: str, reason: str, text: str) -> None:
-        """Create an event, or increment the count of an identical one."""
-        now = self._now()
-        body = event(self._body, kind, reason, text, now)
-        where = (body["apiVersion"], body["kind"], body["metadata"]["namespace"])
-        name = body["metadata"]["name"]
-        try:
-            if self._api.create(body):
-                return
-            found = self._api.get(*where, name)
-            if found is not None:
-                again = {"count": found.get("count", 1) + 1, "lastTimestamp": now}
-                self._api.patch(*where, name, again)
-        except ApiError as error:
-            self._log.warning("event_not_written", step=reason, reason=str(error))
+        write_event(self._api, self._body, kind, reason, text, self._now())
+
+
+def write_event(api: KubernetesApi, about: Json, kind: str, reason: str, text: str, now: str) -> None:
+    """Create an event, or increment the count of an identical one. The arguments are those of `event`."""
+    body = event(about, kind, reason, text, now)
+    namespace, name = body["metadata"]["namespace"], body["metadata"]["name"]
+    where = (body["apiVersion"], body["kind"], namespace)
+    try:
+        if api.create(body):
+            return
+        found = api.get(*where, name)
+        if found is not None:
+            api.patch(*where, name, {"count": found.get("count", 1) + 1, "lastTimestamp": now})
+    except ApiError as error:
+        log.warning("event_not_written", namespace=namespace, event_name=name, step=reason, reason=str(error))
 
 
 def event(about: Json, kind: str, reason: str, text: str, now: str) -> Json:

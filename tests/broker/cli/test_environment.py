@@ -26,7 +26,7 @@ async def secured(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
         yield api
 
 
-async def test_programs_and_commands_need_no_arguments(secured: Api, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_programs_and_commands_need_no_arguments(secured: Api, capfd: pytest.CaptureFixture[str]) -> None:
     async with sybline.connect() as broker:
         await broker.create_queue("orders")
 
@@ -37,7 +37,7 @@ async def test_programs_and_commands_need_no_arguments(secured: Api, capsys: pyt
     await asyncio.to_thread(publish)
     assert await asyncio.to_thread(main, ["consume", "--count=1", "orders"]) == 0
     assert await asyncio.to_thread(main, ["whoami"]) == 0
-    printed = capsys.readouterr().out
+    printed = capfd.readouterr().out
     assert ("one" in printed, "ann" in printed) == (True, True)
 
 

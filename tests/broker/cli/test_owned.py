@@ -1,5 +1,6 @@
 """Queues and users with an owner, as the API, logins, commands and definitions treat them."""
 
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,12 @@ from tests.support.refusals import refused
 
 OWNER = {"name": "SyblineUser shop/ann"}
 GRACE_S = 60
+
+
+@pytest.fixture
+async def client(api: Api) -> AsyncIterator[Client]:
+    async with api.client() as client:
+        yield client
 
 
 async def apply_user(client: Client, password: str, **fields: Any) -> None:
@@ -71,7 +78,7 @@ async def test_commands_show_the_owner_and_definitions_leave_owned_objects_alone
     assert "SyblineUser shop/ann" in (await typed("users list"))[1]
 
     file = tmp_path / "definitions.yaml"
-    file.write_text("{queues: {}, users: {}, roles: {}}")
+    file.write_text("{queues: {}, users: {}, roles: {}, settings: {}}")
     assert await typed(f"definitions apply {file} --delete --yes") == (0, "delete queue other")
     file.write_text("{queues: {orders: {max_messages: 9}}, users: {ann: {roles: [ADMIN]}}, roles: {}}")
     status, said = await typed(f"definitions apply {file} --delete --yes")

@@ -448,7 +448,23 @@ rules:
 - apiGroups:
   - sybline.io
   resources:
+  - syblinequeues
+  - syblineusers
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinequeues
+  verbs:
+  - get
+- apiGroups:
+  - sybline.io
+  resources:
   - syblineclusters/status
+  - syblinequeues/status
+  - syblineusers/status
   verbs:
   - patch
 - apiGroups:
@@ -618,7 +634,23 @@ rules:
 - apiGroups:
   - sybline.io
   resources:
+  - syblinequeues
+  - syblineusers
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinequeues
+  verbs:
+  - get
+- apiGroups:
+  - sybline.io
+  resources:
   - syblineclusters/status
+  - syblinequeues/status
+  - syblineusers/status
   verbs:
   - patch
 - apiGroups:

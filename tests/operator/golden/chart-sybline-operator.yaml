@@ -19,7 +19,23 @@ rules:
 - apiGroups:
   - sybline.io
   resources:
+  - syblinequeues
+  - syblineusers
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinequeues
+  verbs:
+  - get
+- apiGroups:
+  - sybline.io
+  resources:
   - syblineclusters/status
+  - syblinequeues/status
+  - syblineusers/status
   verbs:
   - patch
 - apiGroups:
@@ -182,6 +198,8 @@ rules:
   resources:
   - syblineclusters
   - syblineclusters/scale
+  - syblinequeues
+  - syblineusers
   verbs:
   - create
   - update
@@ -206,6 +224,17 @@ rules:
   - syblineclusters
   - syblineclusters/status
   - syblineclusters/scale
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinequeues
+  - syblinequeues/status
+  - syblineusers
+  - syblineusers/status
   verbs:
   - get
   - list

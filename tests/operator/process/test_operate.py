@@ -30,7 +30,7 @@ class Watches:
         self.end = asyncio.Event()
         self.queue: ReconcileQueue | None = None
 
-    async def __call__(self, queue: ReconcileQueue, namespaces: Collection[str], *, identity: str) -> None:
+    async def __call__(self, queue: ReconcileQueue, namespaces: Collection[str], *, identity: str, **_: object) -> None:
         self.queue = queue
         self.begun.set()
         await self.end.wait()
@@ -164,7 +164,7 @@ async def test_the_one_that_stands_by_is_ready_and_names_the_one_that_acts(stub:
 async def test_what_ends_the_watches_ends_the_process_and_gives_nothing_away_meanwhile(
     stub: ApiStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fail(*_: object, identity: str) -> None:
+    async def fail(*_: object, **__: object) -> None:
         raise RuntimeError("kopf cannot go on")
 
     stub.objects[CLUSTERS] = {"items": [], "metadata": {}}

@@ -32,7 +32,7 @@ _start_loop: Final = functools.cache(LoopThread)
 _starting: Final = threading.Lock()
 
 
-def _loop() -> LoopThread:
+def shared_loop() -> LoopThread:
     """Return the shared event loop. The lock keeps concurrent first calls from starting several."""
     with _starting:
         return _start_loop()
@@ -101,7 +101,7 @@ class GrpcAdmin:
             connect_s=limits.CONNECT_TIMEOUT_S,
             is_for_administration=True,
         )
-        self._loop = _loop()
+        self._loop = shared_loop()
         self._connection = Connection(access, patience_s=0.0, call_s=limits.LOGIN_TIMEOUT_S, is_in_order=True)
         self.is_refused = False
         self.refused_at: set[str] = set()

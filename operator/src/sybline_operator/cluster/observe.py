@@ -78,7 +78,7 @@ def observe(
     workload_uid = "" if workload is None else workload["metadata"]["uid"]
     there = {KIND: owner_uid, "StatefulSet": workload_uid}
     pods = _pods(names, api.list("v1", "Pod", namespace, names.selector), now)
-    credentials = _credentials(api.get("v1", "Secret", namespace, names.admin_secret))
+    credentials = read_credentials(api.get("v1", "Secret", namespace, names.admin_secret))
     targets = _targets(pods)
     admin = new_admin(targets, credentials) if credentials is not None and targets else None
     try:
@@ -291,7 +291,7 @@ def _client_address(pod: PodSeen) -> str:
     return join_address(pod.ip, CLIENT_PORT)
 
 
-def _credentials(secret: Json | None) -> Credentials | None:
+def read_credentials(secret: Json | None) -> Credentials | None:
     """Return the operator's login, or None if the Secret is missing or incomplete."""
     data = secret.get("data", {}) if secret is not None else {}
     if not (data.get("username") and data.get("password")):

@@ -19,8 +19,11 @@ import structlog
 from kopf._cogs.clients import watching  # private: see `_restart_after_errors`
 
 from sybline_operator import limits
+from sybline_operator.cluster.kubernetes_api import plural
 from sybline_operator.names import CLUSTER_LABEL, GROUP, PLURAL, VERSION
 from sybline_operator.process.reconcile_queue import ReconcileQueue
+from sybline_operator.process.topology import TopologyController
+from sybline_operator.topology.resources import KINDS
 
 log = structlog.get_logger(__name__)
 STUCK: Final = 4  # exit status
@@ -41,12 +44,15 @@ class Memo:
     """The object that kopf passes to each handler."""
 
     queue: ReconcileQueue
+    topology: TopologyController | None = None
     is_over: asyncio.Event = field(default_factory=asyncio.Event)  # the queue has stopped
 
 
-async def watch(queue: ReconcileQueue, namespaces: Collection[str], *, identity: str) -> None:
+async def watch(
+    queue: ReconcileQueue, namespaces: Collection[str], *, identity: str, topology: TopologyController | None = None
+) -> None:
     """Watch these namespaces, or all if none is given, until SIGTERM. Errors that stop kopf propagate."""
-    memo = Memo(queue)
+    memo = Memo(queue, topology=topology)
     # Start it before kopf, which cancels the tasks that start later.
     in_time = asyncio.create_task(_exit_if_stuck(memo.is_over), name="ends in time")
     try:
@@ -123,7 +129,7 @@ async def start(settings: kopf.OperatorSettings, **_: Any) -> None:
 @kopf.on.cleanup()
 async def stop(memo: Memo, **_: Any) -> None:
     """Stop the reconcile queue."""
-    await memo.queue.stop()
+    await asyncio.gather(memo.queue.stop(), *([memo.topology.queue.stop()] if memo.topology else []))
     memo.is_over.set()
 
 
@@ -136,6 +142,18 @@ async def on_cluster_event(namespace: str | None, name: str | None, memo: Memo, 
         memo.queue.remove(namespace, name)
     else:
         memo.queue.add(namespace, name)
+    if memo.topology is not None:
+        memo.topology.on_cluster(dict(event["body"]), is_deleted=event["type"] == "DELETED")
+
+
+async def on_topology_event(memo: Memo, **event: Any) -> None:
+    """Handle a SyblineQueue or SyblineUser that was created, changed or deleted, or existed at the start."""
+    if memo.topology is not None:
+        memo.topology.on_resource(dict(event["body"]), is_deleted=event["type"] == "DELETED")
+
+
+for _name in KINDS:
+    kopf.on.event(GROUP, VERSION, plural(_name))(on_topology_event)
 
 
 async def on_child_event(namespace: str | None, labels: Mapping[str, str], memo: Memo, **_: Any) -> None:

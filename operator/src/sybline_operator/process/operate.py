@@ -24,6 +24,7 @@ from sybline_operator.process.lease import Candidate, Lease, acquire, keep
 from sybline_operator.process.probes import serve
 from sybline_operator.process.reconcile_queue import ReconcileQueue
 from sybline_operator.process.silence import SilenceDetector
+from sybline_operator.process.topology import TopologyController
 from sybline_operator.reconcile import Context, reconcile
 
 log = structlog.get_logger(__name__)
@@ -110,7 +111,9 @@ class _Process:
         )
         self._queue.start_discovery(self._clusters)
         self._queue.supervise(self._silence.run(self._queue.wake), "checks members for silence")
-        await watch(self._queue, self._settings.namespaces, identity=self._settings.identity)
+        namespaces = self._settings.namespaces
+        topology = TopologyController(self._api, namespaces, self.metrics, now=_now, may_act=self._context.may_act)
+        await watch(self._queue, namespaces, topology=topology, identity=self._settings.identity)
 
     def _clusters(self) -> list[Key]:
         """Return all clusters. Skip namespaces that cannot be read, because they may have been deleted."""

@@ -46,8 +46,12 @@ class ReconcileQueue:
         on_gone: Callable[[Key], None] = lambda _key: None,
         at_once: int = limits.WORKERS_MAX,
         backoff_s: float = limits.ERROR_BACKOFF_S,
+        owns_cluster_metrics: bool = True,
     ) -> None:
-        """`on_gone` is called after the last reconcile of a cluster that does not exist any more."""
+        """`on_gone` is called after the last reconcile of a cluster that does not exist any more.
+
+        Of several queues, only one `owns_cluster_metrics`, which are the series of each cluster.
+        """
         self._reconcile = reconcile
         self._metrics = metrics
         self._on_gone = on_gone
@@ -55,7 +59,9 @@ class ReconcileQueue:
         self._entries: dict[Key, _Entry] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._threads = ThreadPoolExecutor(at_once, thread_name_prefix="reconcile")
-        metrics.clusters.ages_s = self.ages_s
+        self._owns_cluster_metrics = owns_cluster_metrics
+        if owns_cluster_metrics:
+            metrics.clusters.ages_s = self.ages_s
 
     def add(self, namespace: str, name: str) -> None:
         """Reconcile a cluster soon, and from then on whenever it is due."""
@@ -135,7 +141,8 @@ class ReconcileQueue:
                     async with asyncio.timeout(again_s):
                         await entry.changed.wait()
         del self._entries[key]
-        self._metrics.clusters.forget(key)
+        if self._owns_cluster_metrics:
+            self._metrics.clusters.forget(key)
         self._on_gone(key)
 
     async def _reconcile_once(self, key: Key, entry: _Entry) -> float | None:

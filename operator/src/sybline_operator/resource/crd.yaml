@@ -755,6 +755,28 @@ spec:
                         NetworkPolicy peers that may scrape the metrics. If absent, all are allowed; an empty list
                         allows none. The metrics port also serves REST if clients is absent or includes all of these
                         peers.
+                tenants:
+                  description: >-
+                    Other namespaces whose SyblineQueues and SyblineUsers this cluster accepts. A namespace may have
+                    several entries. A change restarts no member.
+                  type: array
+                  maxItems: 1000
+                  items:
+                    type: object
+                    required: [namespace, prefix]
+                    properties:
+                      namespace:
+                        description: Name of the namespace.
+                        type: string
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      prefix:
+                        description: >-
+                          Its queues, routing keys and permissions must begin with this text. End it with a separator,
+                          as in "shop.", because "shop" also matches "shopping". An empty prefix allows every name.
+                        type: string
+                        maxLength: 128
+                        pattern: ^[^,*\s]*$
                 paused:
                   description: Pauses reconciliation. Members keep serving.
                   type: boolean

@@ -196,6 +196,13 @@ class NetworkPolicy(Part):
     metrics: list[Json] | None = None
 
 
+class Tenant(Part):
+    """Another namespace that may declare queues and users, within a prefix."""
+
+    namespace: str
+    prefix: str
+
+
 class ClusterSpec(Part):
     """The whole spec."""
 
@@ -219,6 +226,7 @@ class ClusterSpec(Part):
     monitoring: Monitoring = Monitoring()
     network_policy: NetworkPolicy = NetworkPolicy()
     console: Console = Console()
+    tenants: list[Tenant] = []
     paused: bool = False
 
 

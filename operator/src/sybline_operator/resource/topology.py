@@ -1,0 +1,92 @@
+"""The specs of SyblineQueue (`queue_crd.yaml`) and SyblineUser (`user_crd.yaml`), and the rules for tenants."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final, Literal
+
+from pydantic.alias_generators import to_camel
+
+from sybline.queue_options import FIELDS, QueueOptions
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import bytes_of
+from sybline_operator.resource.metadata import Metadata
+from sybline_operator.resource.part import Part, SecretKeyRef
+from sybline_operator.resource.spec import Duration
+
+QUEUE_KIND: Final = "SyblineQueue"
+USER_KIND: Final = "SyblineUser"
+OnDelete = Literal["Retain", "DeleteIfEmpty", "Delete"]
+
+
+class QueueSpec(Part):
+    """The spec of a SyblineQueue, except its cluster, its name and the options that `read_options` reads."""
+
+    routing_keys: list[str] = []  # Empty means the queue's name.
+    dead_letters: bool = False
+    dead_letter_queue: Json = {}
+    producers: list[str] | None = None  # None leaves the access list as it is.
+    consumers: list[str] | None = None
+    on_delete: OnDelete = "Retain"
+
+
+def read_options(section: Json, where: str) -> QueueOptions:
+    """Return the queue options in a section of a spec.
+
+    Raises:
+        ValueError: one is out of range.
+    """
+    values = {}
+    for each in FIELDS:
+        if (value := section.get(to_camel(each.name))) is not None:
+            values[each.name] = bytes_of(value) if isinstance(value, str) else value
+            if not each.minimum <= values[each.name] <= each.maximum:
+                raise ValueError(f"{where}.{to_camel(each.name)} must be from {each.minimum} to {each.maximum}")
+    return QueueOptions(**values)
+
+
+class PasswordRef(SecretKeyRef):
+    """A password that the user provides."""
+
+    key: str = "password"
+
+
+class UserSpec(Part):
+    """The spec of a SyblineUser, except its cluster and its user name."""
+
+    publish: list[str] = []
+    consume: list[str] = []
+    manage: list[str] = []
+    roles: list[str] = []
+    secret_name: str = ""  # Empty means the resource's name.
+    password_from: PasswordRef | None = None
+    rotate_password: str = ""
+    password_grace_period: Duration = timedelta(hours=24)
+    common_metadata: Metadata = Metadata()
+    on_delete: OnDelete = "Delete"
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The names that a namespace may use in a cluster."""
+
+    prefixes: tuple[str, ...]  # Empty if the namespace is not a tenant.
+    is_own: bool = False  # It is the cluster's namespace.
+
+    @classmethod
+    def of(cls, cluster: Json, namespace: str) -> "Scope":
+        """Return the scope of a namespace in a SyblineCluster, whose other fields may be invalid."""
+        if namespace == cluster["metadata"]["namespace"]:
+            return cls(("",), is_own=True)
+        tenants = cluster.get("spec", {}).get("tenants", ())
+        return cls(tuple(each["prefix"] for each in tenants if each["namespace"] == namespace))
+
+    def allows(self, name: str) -> bool:
+        """Return whether a name is within the scope. A pattern is, if all its matches are."""
+        return name.startswith(self.prefixes)  # No prefix contains "*".
+
+    def check(self, field: str, names: Iterable[str]) -> Iterator[str]:
+        """Yield a problem for each name that is outside the scope."""
+        for name in names:
+            if not self.allows(name):
+                yield f"{field}: {name!r} must begin with {' or '.join(map(repr, self.prefixes))}"

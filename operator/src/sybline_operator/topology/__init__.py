@@ -1,0 +1,1 @@
+"""Reconciles SyblineQueue and SyblineUser resources (ADR-0017)."""

@@ -1,0 +1,92 @@
+"""What the watches have reported: which namespaces have resources of a cluster, and the final specs of deleted ones.
+
+Reconciles read the resources themselves, so an incomplete index only delays work and never causes a deletion.
+"""
+
+import threading
+import time
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from sybline_operator import limits
+from sybline_operator.json_object import Json
+from sybline_operator.metrics import Key
+from sybline_operator.resource.topology import OnDelete
+from sybline_operator.topology.resources import Resource
+
+Owned = tuple[str, str]  # The name of an owner, and of its queue or user.
+
+
+class _Seen(NamedTuple):
+    namespace: str
+    version: tuple[str, int]
+    at_s: float
+
+
+class _Deleted(NamedTuple):
+    uid: str
+    on_delete: OnDelete
+    at_s: float
+
+
+class Index:
+    """The index. Thread-safe."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.clock = clock
+        self._clusters: dict[Key, object] = {}
+        self._seen: dict[Key, dict[Owned, _Seen]] = {}
+        self._deleted: dict[Key, dict[Owned, _Deleted]] = {}
+        self._lock = threading.Lock()
+
+    def note_cluster(self, body: Json, *, is_deleted: bool = False) -> bool:
+        """Record a SyblineCluster, and return whether it has changed in a way that matters to its resources."""
+        about, status = body["metadata"], body.get("status", {})
+        key = about["namespace"], about["name"]
+        available = [each["status"] for each in status.get("conditions", ()) if each["type"] == "Available"]
+        now = about["uid"], about.get("generation"), status.get("clusterUid"), available
+        with self._lock:
+            before = self._clusters.pop(key, None)
+            if not is_deleted:
+                self._clusters[key] = now
+        return is_deleted or before != now
+
+    def note(self, resource: Resource, *, is_deleted: bool = False) -> bool:
+        """Record a resource, and return whether its cluster needs a reconcile. A change of its status needs none."""
+        owned, uid = (resource.owner, resource.target), resource.metadata["uid"]
+        with self._lock:
+            seen, deleted = self._seen.setdefault(resource.cluster, {}), self._deleted.setdefault(resource.cluster, {})
+            before = seen.get(owned)
+            if owned in deleted and deleted[owned].uid == uid:
+                return False  # A list that is older than the deletion.
+            if is_deleted and before is not None and before.version[0] != uid:
+                return True  # The resource has been created again since.
+            seen.pop(owned, None)
+            deleted.pop(owned, None)
+            if not is_deleted:
+                seen[owned] = _Seen(resource.namespace, resource.version, self.clock())
+                return before is None or before.version != resource.version
+            deleted[owned] = _Deleted(uid, resource.on_delete, self.clock())
+            if len(deleted) > limits.DELETIONS_REMEMBERED_MAX:
+                del deleted[next(iter(deleted))]
+            return True
+
+    def namespaces(self, cluster: Key) -> set[str]:
+        """Return the namespaces that have resources of a cluster."""
+        with self._lock:
+            return {each.namespace for each in self._seen.get(cluster, {}).values()}
+
+    def final_policy(self, cluster: Key, owned: Owned) -> OnDelete | None:
+        """Return the `onDelete` with which a resource was deleted, or None if no watch saw the deletion."""
+        with self._lock:
+            found = self._deleted.get(cluster, {}).get(owned)
+            return None if found is None else found.on_delete
+
+    def prune(self, cluster: Key, *, listed: Collection[Owned], owned: Collection[Owned], before_s: float) -> None:
+        """Forget older entries: resources that were not `listed`, and deletions of objects that are not `owned`."""
+        with self._lock:
+            seen, deleted = self._seen.pop(cluster, {}), self._deleted.pop(cluster, {})
+            if seen := {key: each for key, each in seen.items() if key in listed or each.at_s >= before_s}:
+                self._seen[cluster] = seen
+            if deleted := {key: each for key, each in deleted.items() if key in owned or each.at_s >= before_s}:
+                self._deleted[cluster] = deleted

@@ -1,0 +1,106 @@
+"""Applies a SyblineQueue. The changes are planned as for a definitions file with just this queue."""
+
+from collections.abc import Iterator
+
+from sybline import limits
+from sybline.definitions.changes import Change, change_queues
+from sybline.definitions.model import SIDES, Definition, Definitions, InvalidDefinitions
+from sybline.v1 import queues_pb2 as pb
+from sybline_operator.json_object import Json
+from sybline_operator.resource.topology import QueueSpec, Scope, read_options
+from sybline_operator.topology.backlog import count_backlog
+from sybline_operator.topology.observed import Outcome, Topology
+from sybline_operator.topology.resources import NotReady, Reason, Resource
+
+COUNTS = ("backlog", "ready", "unacked", "deadLetters")  # The fields of the status that follow the traffic.
+
+
+def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+    """Yield the names that the namespace may not use. A binding to another key would read another team's messages."""
+    yield from scope.check("spec.name", [resource.target])
+    yield from scope.check("spec.routingKeys", resource.spec.get("routingKeys", ()))
+
+
+def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
+    """Remove the bindings that a queue's namespace has lost the permission for. The queue and its messages stay."""
+    queue = topology.queues.get(resource.target)
+    if queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
+        return  # In the last case, the namespace's users cannot consume from it any more.
+    lost = [key for key in queue.routing_keys if not scope.allows(key)]
+    if len(lost) == len(queue.routing_keys):  # A queue needs one binding.
+        topology.broker.call("Queues.BindQueue", pb.BindQueueRequest(name=queue.name, routing_key=queue.name))
+    for key in lost:
+        topology.broker.call("Queues.UnbindQueue", pb.UnbindQueueRequest(name=queue.name, routing_key=key))
+
+
+def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
+    """Make the broker's queue match a resource, and fill in the outcome as far as that succeeds.
+
+    Raises:
+        NotReady: it cannot be applied.
+    """
+    name, broker = resource.target, topology.broker
+    found = topology.queues.get(name)
+    if found is not None and found.dead_letters_of:
+        raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
+    topology.check_owner(resource, found.owner.name if found else "")
+    changes = _plan(topology, resource)
+    if found is None:
+        creation = changes.pop(0)
+        found = topology.queues[name] = broker.call(creation.method, creation.request).queue
+        if "appliedGeneration" in resource.status:
+            outcome.drift.append(f"queue {name} was missing and is created again; its messages are gone")
+    else:
+        if not found.owner.name and resource.was_applied:
+            outcome.drift.append(f"queue {name} had no owner, so it may have been deleted and created again")
+        elif found.owner.name != resource.owner:
+            outcome.events.append(("Normal", "Adopted", f"Adopted the existing queue {name}"))
+    owner = topology.build_owner(resource.owner, resource.on_delete)
+    if found.owner != owner:
+        request = pb.SetQueueOwnerRequest(name=name, owner=owner, expected_owner=found.owner.name)
+        broker.call("Queues.SetQueueOwner", request)
+        found.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
+    outcome.status |= _count(topology, found)
+    for change in changes:
+        broker.call(change.method, change.request)
+        if resource.was_applied:
+            outcome.drift.append(change.text)
+
+
+def _plan(topology: Topology, resource: Resource) -> list[Change]:
+    name, spec, current = resource.target, QueueSpec.model_validate(resource.spec), topology.definitions
+    try:
+        options = read_options(resource.spec, "spec")
+        letters_options = read_options(spec.dead_letter_queue, "spec.deadLetterQueue")
+    except ValueError as error:
+        raise NotReady(Reason.INVALID_SPEC, str(error)) from error
+    has = current.queues.get(name, {})
+    if has and bool(has.get("dead_letters")) != spec.dead_letters:
+        text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
+        raise NotReady(Reason.INVALID_SPEC, text)
+    lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
+    queue = {**_keep(has, *SIDES), **lists, **options.to_keys()}
+    wanted = {name: {**queue, "routing_keys": spec.routing_keys, "dead_letters": spec.dead_letters}}
+    if spec.dead_letters:
+        letters = name + limits.DEAD_LETTER_SUFFIX
+        kept = _keep(current.queues.get(letters, {}), "routing_keys", *SIDES)
+        wanted[letters] = {**kept, **_keep(lists, "consumers"), **letters_options.to_keys()}
+    try:
+        return list(change_queues(current, Definitions(wanted, {}, {}, {})))
+    except InvalidDefinitions as error:
+        raise NotReady(Reason.INVALID_SPEC, str(error)) from error
+
+
+def _keep(definition: Definition, *keys: str) -> Definition:
+    return {key: definition[key] for key in keys if key in definition}
+
+
+def _count(topology: Topology, queue: pb.Queue) -> Json:
+    letters = topology.queues.get(queue.dead_letter_queue, pb.Queue())
+    dead_letters = count_backlog(letters) + letters.counts.delayed + queue.counts.waiting
+    return {
+        "backlog": count_backlog(queue),
+        "ready": queue.counts.ready,
+        "unacked": queue.counts.leased,
+        "deadLetters": dead_letters if queue.dead_letter_queue else None,
+    }

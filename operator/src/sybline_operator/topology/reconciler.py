@@ -1,0 +1,260 @@
+"""Reconciles all SyblineQueues and SyblineUsers of one cluster, with one listing of the broker.
+
+New and changed resources are applied at once. The others are checked in rounds, for drift and for their counts.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from http import HTTPStatus
+
+import structlog
+
+from sybline_operator import limits
+from sybline_operator.cluster.kubernetes_api import ApiError
+from sybline_operator.json_object import Json
+from sybline_operator.metrics import Key
+from sybline_operator.resource.topology import QUEUE_KIND, Scope
+from sybline_operator.tls.material import CA_KEY
+from sybline_operator.topology.brokers import Brokers, Rejected, has_tls, unreachable
+from sybline_operator.topology.index import Index, Owned
+from sybline_operator.topology.observed import Outcome, Topology
+from sybline_operator.topology.orphans import collect_queue, collect_user
+from sybline_operator.topology.queues import apply_queue, check_queue_scope, confine_queue
+from sybline_operator.topology.resources import (
+    API_VERSION,
+    KINDS,
+    ClusterUnavailable,
+    NotReady,
+    Reason,
+    Resource,
+    namespace_of,
+)
+from sybline_operator.topology.status import Reporter
+from sybline_operator.topology.users import apply_user, check_user_scope, confine_user
+
+log = structlog.get_logger(__name__)
+
+
+@dataclass(slots=True)
+class _Round:
+    """The progress of one cluster. Losing it only repeats work."""
+
+    checked: set[object] = field(default_factory=set)  # The resources that are done, each with the cluster's spec.
+    failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
+    next_s: float | None = None  # When the next round begins. It is None until this one is complete.
+    missing_since_s: dict[Owned, float] = field(default_factory=dict)
+
+
+class TopologyReconciler:
+    """Reconciles clusters. Several threads may call it, but not for the same cluster."""
+
+    def __init__(
+        self, brokers: Brokers, index: Index, now: Callable[[], str], may_act: Callable[[], None] = lambda: None
+    ) -> None:
+        """`may_act` raises ApiError unless this replica holds the Lease."""
+        self.brokers = brokers
+        self.index = index
+        self.now = now
+        self.may_act = may_act
+        self._rounds: dict[Key, _Round] = {}
+
+    def reconcile(self, namespace: str, name: str) -> float | None:
+        """Reconcile once. Return the seconds until the next time, or None if the cluster has nothing to manage.
+
+        Raises:
+            ApiError: the API server does not respond.
+        """
+        key = namespace, name
+        progress = self._rounds.setdefault(key, _Round())
+        again_s = _Reconcile(self, key, progress).run()
+        if again_s is None:
+            del self._rounds[key]
+            self.brokers.close(key)
+        return again_s
+
+
+class _Reconcile:
+    def __init__(self, shared: TopologyReconciler, key: Key, progress: _Round) -> None:
+        self._brokers, self._api, self._index = shared.brokers, shared.brokers.api, shared.index
+        self._now, self._may_act = shared.now, shared.may_act
+        self._key, self._round = key, progress
+        self._began_s = self._index.clock()
+        self._cluster: Json | None = None
+        self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
+
+    def run(self) -> float | None:
+        try:
+            cluster = self._cluster = self._brokers.find_cluster(self._key)
+            if cluster["spec"].get("paused"):
+                raise ClusterUnavailable(Reason.CLUSTER_PAUSED, "nothing is applied while the cluster has spec.paused")
+            self._topology = Topology(cluster, self._brokers.connect(cluster))
+        except NotReady as error:
+            return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
+        owned = {(owner.name, name) for _, name, owner in self._topology.owned()}
+        resources = self._list({namespace_of(owner) or "" for owner, _ in owned})
+        self._topology.existing = {(each.owner, each.target) for each in resources}
+        self._topology.listed_namespaces = self._listed
+        self._index.prune(self._key, listed=self._topology.existing, owned=owned, before_s=self._began_s)
+        if not resources and not owned:
+            return None
+        self._reporter = Reporter(self._api, self._now, len(resources))
+        self._ends_s = self._index.clock() + limits.TOPOLOGY_RECONCILE_S
+        try:
+            return min(self._apply_due(resources), self._collect_orphans(resources))
+        except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
+            return limits.REQUEUE_S
+
+    def _list(self, more: Iterable[str] = ()) -> list[Resource]:
+        """Return the cluster's resources. A namespace that cannot be listed is skipped, and nothing is judged of it."""
+        found = []
+        for namespace in filter(self._brokers.watches, sorted({*self._index.namespaces(self._key), *more})):
+            for kind in KINDS:
+                try:
+                    items = self._api.list(API_VERSION, kind, namespace, {})
+                except ApiError as error:
+                    if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                        raise
+                    log.warning("resources_not_listed", namespace=namespace, kind=kind, reason=str(error))
+                    continue
+                self._listed.add((kind, namespace))
+                found += [each for each in map(Resource, items) if each.cluster == self._key]
+        return found
+
+    def _report_unavailable(self, error: ClusterUnavailable) -> float | None:
+        self._round.checked.clear()
+        self._round.missing_since_s.clear()
+        resources = self._list()
+        reporter = Reporter(self._api, self._now, len(resources))
+        for resource in resources:
+            reporter.report(resource, Outcome(), self._check_scope(resource) or error)
+        if error.reason is Reason.CLUSTER_NOT_FOUND:
+            existing = {(each.owner, each.target) for each in resources}
+            self._index.prune(self._key, listed=existing, owned=(), before_s=self._began_s)
+        if error.reason is not Reason.CLUSTER_UNREACHABLE:
+            return limits.TOPOLOGY_ROUND_S if resources else None
+        if resources:
+            return limits.TOPOLOGY_RETRY_S
+        # It may have queues whose resources were deleted. A cluster that is not bootstrapped has none.
+        return limits.RECONCILE_IDLE_S if (self._cluster or {}).get("status", {}).get("clusterUid") else None
+
+    # --- resources ---
+    def _check_scope(self, resource: Resource) -> NotReady | None:
+        if self._cluster is None:
+            return None
+        scope, cluster = Scope.of(self._cluster, resource.namespace), "/".join(self._key)
+        if not scope.prefixes:
+            return NotReady(Reason.NOT_ALLOWED, f"cluster {cluster} does not list {resource.namespace} in spec.tenants")
+        check = check_queue_scope if resource.kind == QUEUE_KIND else check_user_scope
+        problems = "; ".join(check(resource, scope))
+        return NotReady(Reason.NOT_ALLOWED, f"{problems} (spec.tenants of cluster {cluster})") if problems else None
+
+    def _apply_due(self, resources: list[Resource]) -> float:
+        """Apply the resources that this round has not checked, and return the seconds until more are due."""
+        progress, about = self._round, self._topology.cluster["metadata"]
+        if progress.next_s is not None and self._began_s >= progress.next_s:
+            progress.checked.clear()
+            progress.next_s = None
+        is_stale = False
+        for resource in sorted(resources, key=_rank):
+            mark = resource.version, about["uid"], about["generation"]
+            if mark in progress.checked or "deletionTimestamp" in resource.metadata:
+                continue
+            if self._index.clock() >= self._ends_s:
+                return 0.0  # List again, so that newer changes go first.
+            self._may_act()
+            outcome = Outcome()
+            problem = self._apply(resource, outcome)
+            if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
+                is_stale = True
+                continue
+            progress.checked.add(mark)
+            if problem is not None:
+                progress.failed.add(mark)
+        progress.checked -= progress.failed
+        progress.failed.clear()
+        if progress.next_s is None:
+            progress.next_s = self._index.clock() + limits.TOPOLOGY_ROUND_S
+        return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
+
+    def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
+        """Apply a resource, and return why it is not ready. An ApiError means that its Secret changed meanwhile."""
+        topology, is_queue = self._topology, resource.kind == QUEUE_KIND
+        try:
+            if (problem := self._check_scope(resource)) is not None:
+                confine = confine_queue if is_queue else confine_user
+                confine(topology, resource, Scope.of(topology.cluster, resource.namespace))
+                return problem
+            if is_queue:
+                apply_queue(topology, resource, outcome)
+            else:
+                apply_user(self._api, topology, resource, outcome, self._ca)
+        except ClusterUnavailable:
+            raise
+        except NotReady as error:
+            return error
+        except ApiError as error:
+            if error.status != HTTPStatus.CONFLICT:
+                raise
+            return error
+        return None
+
+    @cached_property
+    def _ca(self) -> str:
+        """The CAs that clients must trust, or "" without TLS."""
+        if not has_tls(self._topology.cluster):
+            return ""
+        names = self._topology.broker.names
+        found = self._api.get("v1", "ConfigMap", names.namespace, names.client_ca_config_map) or {}
+        if not (ca := found.get("data", {}).get(CA_KEY)):
+            raise unreachable(names, f"the ConfigMap {names.client_ca_config_map} has no CA")
+        return str(ca)
+
+    # --- objects without a resource ---
+    def _collect_orphans(self, resources: list[Resource]) -> float:
+        """Delete or release what has been without a resource for a moment, and return the seconds until more is due.
+
+        The delay lets the watch report the final spec, and lets a resource that is replaced come back.
+        """
+        now_s, before = self._index.clock(), self._round.missing_since_s
+        orphans = list(self._find_orphans(resources))
+        since_s = {(owner, name): before.get((owner, name), now_s) for _, name, owner in orphans}
+        self._round.missing_since_s = since_s
+        again_s = limits.TOPOLOGY_ROUND_S
+        for kind, name, owner in orphans:
+            # The resources were listed after the reconcile began, so they were still missing after the delay.
+            wait_s = since_s[owner, name] + limits.ORPHAN_DELAY_S - self._began_s
+            if wait_s > 0:
+                again_s = min(again_s, limits.ORPHAN_DELAY_S)
+            elif self._index.clock() >= self._ends_s:
+                return 0.0
+            else:
+                self._may_act()
+                self._collect(kind, name, owner)
+        return again_s
+
+    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[str, str, str]]:
+        """Yield kind, name and owner. What another resource names, as after a rename, is left to that one."""
+        wanted = {(each.kind, each.target) for each in resources if self._check_scope(each) is None}
+        for kind, name, owner in self._topology.owned():
+            if (kind, name) not in wanted and self._topology.is_orphan(kind, name, owner.name):
+                yield kind, name, owner.name
+
+    def _collect(self, kind: str, name: str, owner: str) -> None:
+        topology, final = self._topology, self._index.final_policy(self._key, (owner, name))
+        try:
+            if kind == QUEUE_KIND:
+                event = collect_queue(topology, name, topology.queues[name].owner, final)
+            else:
+                event = collect_user(topology, name, topology.users[name].owner, final)
+        except Rejected as error:
+            log.warning("orphan_not_collected", cluster="/".join(self._key), name=name, owner=owner, reason=str(error))
+            return
+        if event is not None:
+            self._reporter.record_event(topology.cluster, "Normal", *event)
+
+
+def _rank(resource: Resource) -> tuple[bool, int, str]:
+    """Return a sort key: changed resources first, then users before queues, then the older one, which wins a name."""
+    is_unchanged = resource.status.get("observedGeneration") == resource.metadata["generation"]
+    return is_unchanged, KINDS.index(resource.kind), resource.metadata["creationTimestamp"]

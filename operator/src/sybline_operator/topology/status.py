@@ -1,0 +1,95 @@
+"""Writes the status of a SyblineQueue or SyblineUser, and its events, only if something has changed."""
+
+from collections.abc import Callable
+from http import HTTPStatus
+
+import structlog
+
+from sybline_operator import limits
+from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.event_recorder import write_event
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import seconds_between
+from sybline_operator.resource.topology import QUEUE_KIND
+from sybline_operator.topology.observed import Outcome
+from sybline_operator.topology.queues import COUNTS
+from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, NotReady, Reason, Resource
+
+log = structlog.get_logger(__name__)
+
+
+class Reporter:
+    """Reports on the resources of one cluster."""
+
+    def __init__(self, api: KubernetesApi, now: Callable[[], str], resources: int) -> None:
+        self._api = api
+        self._now = now
+        # With many busy queues, each one's counts are written less often.
+        self._counts_interval_s = resources / limits.COUNT_WRITES_PER_S
+
+    def record_event(self, about: Json, kind: str, reason: str, text: str) -> None:
+        """Log and write an event."""
+        where = {"kind": about["kind"], "namespace": about["metadata"]["namespace"], "name": about["metadata"]["name"]}
+        (log.warning if kind == "Warning" else log.info)("topology_event", **where, step=reason, reason=text)
+        write_event(self._api, about, kind, reason, text, self._now())
+
+    def report(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> bool:
+        """Write the events and the status. Return False if the resource has changed or gone since it was read.
+
+        Raises:
+            ApiError: the API server does not respond.
+        """
+        status = self._describe(resource, outcome, problem)
+        for event in outcome.events:
+            self.record_event(resource.body, *event)
+        if outcome.drift:
+            text = "; ".join(outcome.drift)[: limits.STATUS_TEXT_CHARACTERS_MAX]
+            status["lastDrift"] = {"time": self._now(), "message": text}
+            self.record_event(resource.body, "Warning", "DriftRepaired", text)
+        changed = {key for key, value in status.items() if resource.status.get(key) != value}
+        if changed and changed <= {*COUNTS} and not self._are_counts_due(resource):
+            return True
+        if changed.intersection(COUNTS):
+            status["countsChangedAt"] = self._now()
+        if changed and not self._write(resource, status):
+            return False
+        is_new = problem is not None and problem.reason != _ready(resource).get("reason")
+        if problem is not None and is_new and not isinstance(problem, ClusterUnavailable):  # The cluster has its own.
+            self.record_event(resource.body, "Warning", problem.reason, str(problem))
+        return True
+
+    def _describe(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> Json:
+        generation, before = resource.metadata["generation"], _ready(resource)
+        value = "False" if problem else "True"
+        ready = {
+            "type": "Ready",
+            "status": value,
+            "reason": str(problem.reason if problem else Reason.APPLIED),
+            "message": str(problem or "")[: limits.STATUS_TEXT_CHARACTERS_MAX],
+            "observedGeneration": generation,
+            "lastTransitionTime": before["lastTransitionTime"] if before.get("status") == value else self._now(),
+        }
+        is_queue = resource.kind == QUEUE_KIND
+        # Counts that are not known are removed, so that nobody takes an old one for current.
+        named = {"queue": resource.target, **dict.fromkeys(COUNTS)} if is_queue else {"username": resource.target}
+        is_applied = problem is None or problem.reason is Reason.DISABLED
+        applied = {"appliedGeneration": generation} if is_applied else {}
+        return {**named, **outcome.status, **applied, "observedGeneration": generation, "conditions": [ready]}
+
+    def _are_counts_due(self, resource: Resource) -> bool:
+        written = resource.status.get("countsChangedAt")
+        return written is None or seconds_between(written, self._now()) >= self._counts_interval_s
+
+    def _write(self, resource: Resource, status: Json) -> bool:
+        where = API_VERSION, resource.kind, resource.namespace, resource.name
+        try:
+            self._api.patch_status(*where, status, version=resource.metadata["resourceVersion"])
+        except ApiError as error:
+            if error.status not in (HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND):
+                raise
+            return False
+        return True
+
+
+def _ready(resource: Resource) -> Json:
+    return next((each for each in resource.status.get("conditions", ()) if each["type"] == "Ready"), {})

@@ -1,0 +1,139 @@
+"""The Secret of a SyblineUser, and the one that provides its password. Both are in the resource's own namespace."""
+
+import base64
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import quote
+
+from sybline.client import environment
+from sybline.util.text import trim
+from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_object_error
+from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.json_object import Json
+from sybline_operator.manifests.common import digest
+from sybline_operator.manifests.user_metadata import with_user_metadata
+from sybline_operator.names import CLIENT_PORT, FIELD_MANAGER, Names
+from sybline_operator.resource.topology import PasswordRef, UserSpec
+from sybline_operator.topology.resources import API_VERSION, NotReady, Reason, Resource
+
+USER_ANNOTATION: Final = "sybline.io/user"  # The name of the SyblineUser that writes the Secret.
+ROTATION_ANNOTATION: Final = "sybline.io/rotation"  # The spec.rotatePassword for which the password was generated.
+
+
+class UserSecret:
+    """The Secret that the operator writes for a resource."""
+
+    def __init__(self, api: KubernetesApi, resource: Resource, spec: UserSpec) -> None:
+        """Read the Secret.
+
+        Raises:
+            NotReady: the name is taken.
+            ApiError: the API server does not respond.
+        """
+        self._api, self._resource, self._spec = api, resource, spec
+        self._cluster = Names(*resource.cluster)
+        self.name = spec.secret_name or resource.name
+        self._found = api.get("v1", "Secret", resource.namespace, self.name)
+        is_reserved = resource.namespace == self._cluster.namespace and self.name in self._cluster.secrets
+        is_source = spec.password_from is not None and spec.password_from.name == self.name
+        if is_reserved or is_source or (self._found and self._annotation(USER_ANNOTATION) != resource.name):
+            text = f"the Secret {self.name} belongs to something else; choose another spec.secretName"
+            raise NotReady(Reason.SECRET_CONFLICT, text)
+
+    @property
+    def password(self) -> str:
+        """Return the stored password, or "" if there is none."""
+        return _read_text(self._found, environment.PASSWORD_VARIABLE)
+
+    @property
+    def resource_version(self) -> str:
+        return str(self._found["metadata"]["resourceVersion"]) if self._found else ""
+
+    @property
+    def version(self) -> str:
+        """Return a text that changes with every write. Unlike a digest, it reveals nothing about the password."""
+        return f"{self._found['metadata']['uid']}/{self.resource_version}" if self._found else ""
+
+    @property
+    def is_rotation_due(self) -> bool:
+        """Return whether the spec asks for a new password. Removing the field does not."""
+        return self._spec.rotate_password not in ("", self._annotation(ROTATION_ANNOTATION))
+
+    def write(self, password: str, ca: str) -> bool:
+        """Write the Secret unless it is up to date, and return whether it was written.
+
+        Raises:
+            NotReady: the API server rejects it.
+            ApiError: the API server does not respond, or the Secret has changed since it was read.
+        """
+        body = self._build(password, ca)
+        if self._found is not None:
+            if _covers(self._found, body):
+                return False
+            body["metadata"]["resourceVersion"] = self.resource_version
+        try:
+            self._found = self._api.apply(body)
+        except ApiError as error:
+            if is_object_error(error) or error.status == HTTPStatus.NOT_FOUND:
+                raise NotReady(Reason.SECRET_NOT_WRITTEN, str(error)) from error
+            raise
+        return True
+
+    def _annotation(self, key: str) -> str:
+        return str(self._found["metadata"].get("annotations", {}).get(key, "")) if self._found else ""
+
+    def _build(self, password: str, ca: str) -> Json:
+        resource, spec = self._resource, self._spec
+        login = f"{quote(resource.target, safe='')}:{quote(password, safe='')}"
+        values = {
+            environment.URL_VARIABLE: f"sybline://{login}@{self._cluster.client_host}:{CLIENT_PORT}",
+            environment.USER_VARIABLE: resource.target,
+            environment.PASSWORD_VARIABLE: password,
+            **({environment.CA_VARIABLE: ca} if ca else {}),
+        }
+        owner = {"apiVersion": API_VERSION, "kind": resource.kind, "name": resource.name, "controller": True}
+        about = {
+            "name": self.name,
+            "namespace": resource.namespace,
+            "labels": {"app.kubernetes.io/managed-by": FIELD_MANAGER},
+            "annotations": {
+                USER_ANNOTATION: resource.name,
+                ROTATION_ANNOTATION: spec.rotate_password or self._annotation(ROTATION_ANNOTATION),
+            },
+            "ownerReferences": [{**owner, "uid": resource.metadata["uid"]}] if spec.on_delete == "Delete" else [],
+        }
+        about = with_user_metadata(about, spec.common_metadata)
+        about["annotations"][HASH_ANNOTATION] = digest(about)  # It reveals entries that were removed from the spec.
+        data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
+        return {"apiVersion": "v1", "kind": "Secret", "metadata": about, "data": data}
+
+
+def read_given_password(api: KubernetesApi, namespace: str, source: PasswordRef) -> str:
+    """Return the password that spec.passwordFrom names.
+
+    Raises:
+        NotReady: there is none.
+        ApiError: the API server does not respond.
+    """
+    secret = api.get("v1", "Secret", namespace, source.name)
+    if password := _read_text(secret, source.key):
+        return password
+    problem = "does not exist" if secret is None else f"has no UTF-8 text in the key {source.key}"
+    raise NotReady(Reason.PASSWORD_MISSING, f"spec.passwordFrom: the Secret {source.name} {problem}")
+
+
+def _read_text(secret: Json | None, key: str) -> str:
+    """Return a value without surrounding whitespace, as clients send it, or "" if it is missing or not text."""
+    try:
+        return trim(base64.b64decode(((secret or {}).get("data") or {}).get(key, "")).decode())
+    except UnicodeDecodeError:
+        return ""
+
+
+def _covers(found: Json, body: Json) -> bool:
+    has, wanted = found["metadata"], body["metadata"]
+    return (
+        body["data"].items() <= (found.get("data") or {}).items()
+        and all(wanted[section].items() <= has.get(section, {}).items() for section in ("labels", "annotations"))
+        and all(each in has.get("ownerReferences", ()) for each in wanted["ownerReferences"])
+    )

@@ -1,0 +1,162 @@
+"""Applies a SyblineUser: its permissions, its password and its Secret."""
+
+import secrets
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from sybline.role_names import own_role
+from sybline.v1 import accounts_pb2 as pb
+from sybline_operator import limits
+from sybline_operator.cluster.kubernetes_api import KubernetesApi
+from sybline_operator.crash_points import reach
+from sybline_operator.resource.metadata import check_metadata
+from sybline_operator.resource.topology import Scope, UserSpec
+from sybline_operator.topology.observed import Outcome, Topology
+from sybline_operator.topology.resources import NotReady, Reason, Resource
+from sybline_operator.topology.user_secret import UserSecret, read_given_password
+
+ACTIONS: Final = {  # by field of the spec
+    "publish": ("SubmitMessage", "SubmitBatchedMessages"),
+    "consume": ("GetMessages", "Ack", "BatchAck"),
+    "manage": ("PeekQueue", "PurgeQueue", "RedriveQueue"),
+}
+_DISABLED: Final = "DENY"  # The role of a disabled user.
+Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
+
+
+def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+    """Yield the names and permissions that the namespace may not have."""
+    if resource.target != f"{resource.namespace}.{resource.name}":
+        yield from scope.check("spec.username", [resource.target])
+    for field in ACTIONS:
+        yield from scope.check(f"spec.{field}", resource.spec.get(field, ()))
+    if resource.spec.get("roles") and not scope.is_own:
+        yield "spec.roles is allowed only in the cluster's own namespace, because roles are not confined to a prefix"
+
+
+def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
+    """Revoke the permissions that a user's namespace has lost, such as all of them when it is no longer a tenant."""
+    user = topology.users.get(resource.target)
+    if user is None or user.owner.name != resource.owner:
+        return
+    has = _read_allowed(topology, user.name)
+    kept = {action: frozenset(filter(scope.allows, names)) for action, names in has.items()}
+    if kept != has or _read_roles(user):
+        request = _build_request(resource, kept)
+        request.owner.CopyFrom(user.owner)
+        del request.roles[:]
+        topology.broker.call("Accounts.ApplyUser", request)
+
+
+def apply_user(api: KubernetesApi, topology: Topology, resource: Resource, outcome: Outcome, ca: str) -> None:
+    """Make the broker's user and its Secret match a resource, and fill in the outcome as far as that succeeds.
+
+    The broker accepts a password before the Secret has it, and learns afterwards that it was delivered (M-4).
+
+    Raises:
+        NotReady: it cannot be applied.
+        ApiError: the API server does not respond, or the Secret has changed meanwhile.
+    """
+    name, spec = resource.target, UserSpec.model_validate(resource.spec)
+    if problems := list(check_metadata("spec.commonMetadata", spec.common_metadata)):
+        raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
+    found = topology.users.get(name)
+    topology.check_owner(resource, found.owner.name if found else "")
+    secret = UserSecret(api, resource, spec)
+    allowed = {action: frozenset(getattr(spec, field)) for field, actions in ACTIONS.items() for action in actions}
+    owner = topology.build_owner(resource.owner, resource.on_delete)
+    is_new_owner = found is not None and found.owner.name != resource.owner
+
+    def send(password: str, version: str) -> None:
+        request = _build_request(resource, allowed)
+        request.owner.CopyFrom(owner)
+        request.expected_owner = found.owner.name if found else ""
+        request.password, request.password_version = password, version
+        topology.broker.call("Accounts.ApplyUser", request)
+        topology.users[name] = pb.User(name=name, owner=owner)  # A later resource may name the same user.
+
+    drift = list(_find_drift(topology, found, resource, allowed, has_secret=bool(secret.password)))
+    stored = secret.password
+    is_current = found is not None and found.owner == owner and found.password_version == secret.version
+    if stored and (drift or not is_current or not resource.was_applied):
+        send(stored, secret.version)
+    password = _choose_password(api, resource, spec, secret)
+    if password != stored:
+        send(password, "")
+        reach("after-new-password")
+    if secret.write(password, ca):
+        send(password, secret.version)
+    if is_new_owner and not resource.was_applied:
+        outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
+    if stored and password != stored:
+        outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
+    outcome.drift += drift if resource.was_applied else ()
+    _describe(topology, found, resource, secret, outcome)
+
+
+def _choose_password(api: KubernetesApi, resource: Resource, spec: UserSpec, secret: UserSecret) -> str:
+    if spec.password_from is not None:
+        return read_given_password(api, resource.namespace, spec.password_from)
+    if secret.password and not secret.is_rotation_due:
+        return secret.password
+    return secrets.token_urlsafe(limits.PASSWORD_BYTES)
+
+
+def _build_request(resource: Resource, allowed: Allowed) -> pb.ApplyUserRequest:
+    spec = UserSpec.model_validate(resource.spec)
+    return pb.ApplyUserRequest(
+        username=resource.target,
+        rights=[pb.Right(action=action, allow=sorted(names)) for action, names in allowed.items() if names],
+        roles=spec.roles,
+        grace_ms=spec.password_grace_period // timedelta(milliseconds=1),
+    )
+
+
+def _read_allowed(topology: Topology, username: str) -> Allowed:
+    role = topology.roles.get(own_role(username), pb.Role())
+    return {right.action: frozenset(right.allow) for right in role.rights}
+
+
+def _read_roles(user: pb.User) -> set[str]:
+    """Return the roles that spec.roles governs."""
+    return set(user.roles) - {own_role(user.name), _DISABLED}
+
+
+def _find_drift(
+    topology: Topology, user: pb.User | None, resource: Resource, allowed: Allowed, *, has_secret: bool
+) -> Iterator[str]:
+    """Yield how the broker and the Secret differ from the spec."""
+    name = resource.target
+    if not has_secret:
+        yield "the Secret or its password was missing"
+    if user is None:
+        yield f"user {name} was missing"
+        return
+    role = topology.roles.get(own_role(name), pb.Role())
+    wanted = {action: names for action, names in allowed.items() if names}
+    if _read_allowed(topology, name) != wanted or any(right.deny for right in role.rights):
+        yield f"user {name} had other permissions"
+    if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), _DISABLED} or (
+        own_role(name) not in user.roles
+    ):
+        yield f"user {name} had the roles [{', '.join(user.roles)}]"
+    if not user.password_version:
+        yield f"user {name} had another password than its Secret"
+
+
+def _describe(
+    topology: Topology, before: pb.User | None, resource: Resource, secret: UserSecret, outcome: Outcome
+) -> None:
+    name, user = resource.target, topology.users[resource.target]
+    if user is not before:  # It was changed. The first user with this prefix is the user itself.
+        listed = topology.broker.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=name, page_size=1))
+        user = next(iter(listed.users), user)
+    until = datetime.fromtimestamp(user.previous_password_until_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    outcome.status |= {
+        "secretName": secret.name,
+        "secretVersion": secret.resource_version,
+        "previousPasswordUntil": until if user.previous_password_until_ms else None,
+    }
+    if _DISABLED in user.roles:
+        raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
