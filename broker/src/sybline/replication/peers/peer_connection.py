@@ -44,7 +44,7 @@ _LENGTH = struct.Struct("<I")
 _HEADER = struct.Struct("<IB")
 
 
-class Owner(Protocol):
+class ConnectionOwner(Protocol):
     """The object that a connection reports to."""
 
     def opened(self, connection: "PeerConnection") -> None:
@@ -66,7 +66,7 @@ class Owner(Protocol):
 class PeerConnection(asyncio.BufferedProtocol):
     """One connection, dialled or accepted."""
 
-    def __init__(self, owner: Owner, handshake: Handshake, security: PeerSecurity | None = None) -> None:
+    def __init__(self, owner: ConnectionOwner, handshake: Handshake, security: PeerSecurity | None = None) -> None:
         """With `security`, the handshake begins only if the other side has a member's certificate."""
         self._owner = owner
         self.handshake = handshake
@@ -258,7 +258,7 @@ class Probe:
         """
         return await self._response
 
-    # --- peer_connection.Owner ---
+    # --- peer_connection.ConnectionOwner ---
     def opened(self, connection: PeerConnection) -> None:
         """Store the peer's introduction and close the connection."""
         introduction = connection.handshake.other

@@ -241,7 +241,7 @@ class PeerTransport:
         for connection in unflushed:
             connection.flush()
 
-    # --- connection events (peer_connection.Owner) ---
+    # --- connection events (peer_connection.ConnectionOwner) ---
     def opened(self, connection: PeerConnection) -> None:
         """Use this connection for its peer from now on, and close an older one."""
         self._close_opening(connection)
