@@ -164,7 +164,7 @@ pictures: sync  ## the pictures in docs/console.md (needs chromium)
 
 E2E = $(BIN)/python -m tests.e2e.cluster run $(if $(KEEP),--keep) --limit-s $(or $(LIMIT_S),$(if $(LONG),14400,1800)) -- $(MAKE) --no-print-directory
 
-e2e: sync  ## on a real Kubernetes: KUBECONFIG's, else kind; LONG=1: all of it, KEEP=1: leaves it running
+e2e: sync  ## on a kind cluster of its own, or that of SYBLINE_E2E_KUBECONFIG; LONG=1: all of it, KEEP=1: leaves it running
 	$(E2E) e2e-here
 
 e2e-crash: LONG = 1
@@ -174,9 +174,10 @@ e2e-crash: sync  ## the operator killed at every step of every workflow; as e2e,
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down
 
-e2e-here:  # with KUBECONFIG and SYBLINE_E2E_… set
+e2e-here:  # with SYBLINE_E2E_… set
 	$(BIN)/python -m tests.e2e.readme
-	$(BIN)/pytest -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" --durations=5
+	$(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e \
+	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" --durations=5
 	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
 
 e2e-crash-here:

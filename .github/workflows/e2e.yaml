@@ -1,47 +1,80 @@
-# The end-to-end core on kind, with the newest and the oldest Kubernetes that this release of kind has an image for.
+# End-to-end tests on kind: the core for every change, and all scenarios and the crash matrix every night.
 name: e2e
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 permissions:
   contents: read
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 env:
   KIND: v0.33.0
+  TESTS_MUST_RUN: "1"
 jobs:
   e2e:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: ${{ matrix.suite == 'core' && 60 || 270 }}
     strategy:
       fail-fast: false
       matrix:
+        suite: ${{ fromJSON(contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) && '["long", "crash"]' || '["core"]') }}
+        kubernetes: [v1.34.11, v1.37.0]  # the oldest and the newest that this release of kind has an image for
         include:
           - kubernetes: v1.34.11
-            node: kindest/node:v1.34.11@sha256:44e222ee2132dab25ff87301682f89eb82c7880ea3a1bf543bfe9708fd08d67d
+            digest: sha256:44e222ee2132dab25ff87301682f89eb82c7880ea3a1bf543bfe9708fd08d67d
+            helm: helm.sh/helm/v3/cmd/helm@v3.22.0
           - kubernetes: v1.37.0
-            node: kindest/node:v1.37.0@sha256:a1ed56cfb0e7b93589bdf97c8cd566405a265939e3620fc4f5de89adff580ae5
-    name: e2e (${{ matrix.kubernetes }})
+            digest: sha256:a1ed56cfb0e7b93589bdf97c8cd566405a265939e3620fc4f5de89adff580ae5
+            helm: helm.sh/helm/v4/cmd/helm@v4.3.1
+    name: ${{ matrix.suite == 'core' && 'e2e' || matrix.suite }} (${{ matrix.kubernetes }})
+    env:
+      SYBLINE_E2E_NODE_IMAGE: kindest/node:${{ matrix.kubernetes }}@${{ matrix.digest }}
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683  # v4.2.2
         with:
           persist-credentials: false
+          fetch-depth: 0  # for tests that run an earlier release
       - uses: actions/setup-python@a26af69be951a213d495a4c3e4e4022e16d87065  # v5.6.0
         with:
           python-version: "3.12"
           cache: pip
           cache-dependency-path: requirements/dev.txt
-      - name: kind
+      - name: Install kind, Helm and the kubectl of the node image
+        env:
+          GOBIN: ${{ runner.temp }}/bin
+          GOTOOLCHAIN: auto
+          HELM: ${{ matrix.helm }}
         run: |
           go install "sigs.k8s.io/kind@$KIND"
-          echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
+          go install "$HELM"
+          docker run --rm --entrypoint cat "$SYBLINE_E2E_NODE_IMAGE" /usr/bin/kubectl >"$GOBIN/kubectl"
+          chmod +x "$GOBIN/kubectl"
+          echo "$GOBIN" >>"$GITHUB_PATH"
       - run: make sync
       - run: make base  # so that the images are tested on what releases are built on
-      - run: make e2e
-        env:
-          SYBLINE_E2E_NODE_IMAGE: ${{ matrix.node }}
-      - name: the table
-        if: always()
-        run: cat build/e2e/report.md >>"$GITHUB_STEP_SUMMARY" || true
+      - if: matrix.suite == 'core'
+        run: make e2e
+      - if: matrix.suite == 'long'
+        run: make e2e LONG=1
+      - if: matrix.suite == 'crash'
+        name: Route to the pods, because the crash matrix runs the operator on this machine
+        run: |
+          .venv/bin/python -m tests.e2e.cluster run --keep true
+          kubectl --kubeconfig build/e2e/kind-kubeconfig get nodes \
+            -o jsonpath='{range .items[*]}{.spec.podCIDR} {.status.addresses[?(@.type=="InternalIP")].address}{"\n"}{end}' |
+            while read -r pods node; do sudo ip route replace "$pods" via "$node"; done
+      - if: matrix.suite == 'crash'
+        run: make e2e-crash
+      - name: Show the report
+        if: always() && hashFiles('build/e2e/report.md') != ''
+        run: cat build/e2e/report.md >>"$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02  # v4.6.2
+        if: failure()
+        with:
+          name: logs-${{ matrix.suite }}-${{ matrix.kubernetes }}
+          path: build/e2e/logs

@@ -1,4 +1,4 @@
-"""End to end on a real Kubernetes cluster, named by KUBECONFIG: `python -m tests.e2e --image sybline:TAG …`.
+"""End to end on a real Kubernetes cluster, named by SYBLINE_E2E_KUBECONFIG: `python -m tests.e2e --image sybline:TAG`.
 
 Installs the operator by its chart, plays scenarios under load, waits for a minute without changes, drains the queues,
 and prints the table and the checker's report. The exit status is 0 only if nothing was lost, resurrected or stuck, and
@@ -22,6 +22,7 @@ from types import FrameType
 
 from charts.generate import VERSION
 from tests.e2e.audit import FORBIDDEN, AuditTrail, account
+from tests.e2e.chosen import use_or_exit
 from tests.e2e.installation import (
     RELEASE,
     create_namespace,
@@ -31,13 +32,14 @@ from tests.e2e.installation import (
     tell_state,
     upgrade_operator,
 )
-from tests.e2e.kube import Failed, Kube, ending, wait_for, warnings_in
+from tests.e2e.kube import Failed, Kube, Unsupported, ending, wait_for, warnings_in
 from tests.e2e.life import Life, Scenario
 from tests.e2e.measure import Meter, operator_page, operator_usage, rest
 from tests.e2e.report import Table, describe
 from tests.e2e.rights import TOO_MUCH, problems
 from tests.support.checker import Report, check
 from tests.support.load import Load, LoadSettings
+from tests.support.needs import MUST_RUN
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 FIRST = "core"
@@ -103,7 +105,14 @@ async def _play(meter: Meter, scenario: Scenario, table: Table) -> None:
         Failed, AssertionError: the scenario failed, or clients noticed one that they must not notice.
     """
     print(f"… {scenario.name}", flush=True)
-    row = await meter.around(scenario)
+    try:
+        row = await meter.around(scenario)
+    except Unsupported as error:
+        if os.environ.get(MUST_RUN):
+            raise
+        print(f"not run: {error}", flush=True)
+        table.skipped.append((scenario.name, str(error)))
+        return
     table.rows.append(row)
     print(describe(row), flush=True)
     assert not (scenario.unnoticed and row.failed), f"{row.failed} publishes failed"
@@ -187,7 +196,7 @@ def _run(life: Life, scenarios: list[Scenario], table: Table, chosen: argparse.N
         table.verdict = asyncio.run(live(life, scenarios, table, seed=chosen.seed, trail=trail))
         assert table.verdict.is_clean, table.verdict
         if trail:
-            _compare_rights(life.kube, trail, table, is_whole=scenarios == all_scenarios())
+            _compare_rights(life.kube, trail, table, is_whole=scenarios == all_scenarios() and not table.skipped)
     life.uninstall()
     table.is_complete = True
 
@@ -244,6 +253,7 @@ def main() -> int:
         print("\n".join(f"{'core' if s.core else 'long'}  {s.name}" for s in scenarios))
         return 0
     scenarios = choose(scenarios, chosen.only, long=chosen.long)
+    use_or_exit()
     signal.signal(signal.SIGTERM, _end)  # a run that is interrupted still reports, and cleans up
     kube = Kube(f"sybline-e2e-{secrets.token_hex(3)}")
     life = Life(kube, chosen.image, tls=not chosen.no_tls)

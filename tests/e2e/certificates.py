@@ -12,7 +12,7 @@ from typing import Final
 
 import yaml
 
-from tests.e2e.definitions import define, files_of, is_defined
+from tests.e2e.definitions import define, foreign_definition, is_defined
 from tests.e2e.kube import Json, Kube, run
 from tests.support.certificates import Authority, Pair
 
@@ -48,12 +48,12 @@ def cert_manager_defined() -> Iterator[None]:
     """Define cert-manager's Certificates for a while. If they are defined already, nothing changes.
 
     Raises:
-        Failed, OSError: the definition cannot be fetched, or is refused.
+        Failed: the definition is rejected.
     """
     if is_defined(ORDERS):
         yield
         return
-    [text] = files_of(MODULE, "deploy/crds/crd-certificates.yaml")
+    text = foreign_definition(MODULE, "deploy/crds/crd-certificates.yaml", ORDERS, "Certificate")
     definition = yaml.safe_load(text)
     definition["metadata"] = {"name": ORDERS}  # the labels are a chart's template
     define(json.dumps(definition), ORDERS)

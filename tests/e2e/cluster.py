@@ -1,41 +1,47 @@
 """`python -m tests.e2e.cluster`: finds or starts a Kubernetes for the tests, with the images of this tree on its nodes.
 
-In this order: the one that KUBECONFIG names, whose owner brings the images; kind, if Docker works; the cluster that
-../shared/cluster makes of this machine. A cluster that was started here is ended here, unless it is to be kept.
+In this order: the one that SYBLINE_E2E_KUBECONFIG names, whose owner brings the images; kind; the optional cluster that
+../shared/cluster makes of this machine. KUBECONFIG is never used. A cluster that was started here is ended here, unless
+it is to be kept.
 """
 
 import argparse
+import errno
 import json
 import os
 import shutil
 import signal
+import socket
 import sys
 import tempfile
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 from typing import Final, Protocol
 
 from charts.generate import VERSION
+from tests.e2e import kind
+from tests.e2e.chosen import VARIABLE, is_chosen, use_chosen_cluster
 from tests.e2e.images import ROOT, Images, build, wanted_images
 from tests.e2e.kube import Failed, Json, run
 from tests.e2e.processes import follow, stream
 
 LOCAL: Final = ROOT.parent / "shared" / "cluster"
 STATE: Final = ROOT / "build" / "e2e"
-KIND_NAME: Final = "sybline"  # as in kind-config.yaml
 START_S: Final = 600.0
-COLD_START_S: Final = 2_700.0  # Kubernetes itself is built: a quarter of an hour on two idle cores
+COLD_START_S: Final = 2_700.0  # Kubernetes itself is fetched or built
 LOAD_S: Final = 600.0
 # What nodes stored is deleted: after many clusters, on a slow disk, that takes minutes.
 STOP_S: Final = 900.0
 PROBE_S: Final = 15.0
 NOTHING_STATUS: Final = 2
-NOTHING: Final = """\
-there is no Kubernetes here to test on. One of these gives one:
-  * KUBECONFIG=… of any cluster whose nodes have the images; SYBLINE_E2E_IMAGE and SYBLINE_E2E_OPERATOR_IMAGE name them
-    (default: sybline and sybline-operator of this version, which `make image operator-image` builds)
-  * a Docker engine that runs containers, with `kind`, `kubectl` and `helm` in PATH"""
+NOTHING: Final = f"""\
+there is no Kubernetes to test on. Either:
+  * let the tests create a kind cluster; this machine lacks: {{lacking}}
+  * or set {VARIABLE} to the kubeconfig of a cluster that the tests may change, and whose nodes have the
+    images of `make image operator-image`, or those in SYBLINE_E2E_IMAGE and SYBLINE_E2E_OPERATOR_IMAGE"""
+CLIENTS: Final = ("kubectl", "helm")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,19 +52,20 @@ class Environment:
     images: Images
     programs: str = ""  # a directory with kubectl and helm; "": they are in PATH
     audit_log: str = ""  # of the API server, if it can be read
-    enforces_policies: bool = False  # NetworkPolicies; many networks for pods ignore them
+    may_enforce_policies: bool = True  # False if it is known to ignore NetworkPolicies
 
     @property
     def variables(self) -> dict[str, str]:
         """Return it as variables."""
         path = os.environ.get("PATH", "")
         return {
+            VARIABLE: self.kubeconfig,
             "KUBECONFIG": self.kubeconfig,
             "PATH": f"{self.programs}:{path}" if self.programs else path,
             "SYBLINE_E2E_IMAGE": self.images.broker,
             "SYBLINE_E2E_OPERATOR_IMAGE": self.images.operator,
             "SYBLINE_E2E_AUDIT_LOG": self.audit_log,
-            "SYBLINE_E2E_NETWORK_POLICIES": "1" if self.enforces_policies else "",
+            "SYBLINE_E2E_NETWORK_POLICIES": "1" if self.may_enforce_policies else "",
         }
 
 
@@ -71,60 +78,92 @@ class Source(Protocol):
         """Start it if necessary, and load the images."""
         ...
 
+    def save_logs(self) -> None:
+        """Keep what explains a failed run, before `down` deletes it."""
+        ...
+
     def down(self) -> None:
         """End what `up` started, and nothing else."""
         ...
 
 
 class Given:
-    """The cluster that KUBECONFIG names."""
+    """The cluster that SYBLINE_E2E_KUBECONFIG names."""
 
-    text = "the cluster that KUBECONFIG names"
+    text = f"the cluster that {VARIABLE} names"
 
     def up(self) -> Environment:
         """Use it as it is."""
+        if lacking := _lacking(CLIENTS):
+            raise Failed(f"not in PATH: {', '.join(lacking)}")
+        print(f"e2e: using the context {use_chosen_cluster()}", flush=True)
+        run(["kubectl", "get", "--raw", "/version"], deadline_s=PROBE_S)
         images = Images(
             os.environ.get("SYBLINE_E2E_IMAGE", f"sybline:{VERSION}"),
             os.environ.get("SYBLINE_E2E_OPERATOR_IMAGE", f"sybline-operator:{VERSION}"),
         )
-        audit_log = os.environ.get("SYBLINE_E2E_AUDIT_LOG", "")
-        enforces_policies = bool(os.environ.get("SYBLINE_E2E_NETWORK_POLICIES"))
-        return Environment(os.environ["KUBECONFIG"], images, audit_log=audit_log, enforces_policies=enforces_policies)
+        return Environment(os.environ["KUBECONFIG"], images, audit_log=os.environ.get("SYBLINE_E2E_AUDIT_LOG", ""))
+
+    def save_logs(self) -> None:
+        """Do nothing, because the cluster keeps them."""
 
     def down(self) -> None:
         """Do nothing, because it was not started here."""
 
 
 class Kind:
-    """kind, by kind-config.yaml; SYBLINE_E2E_NODE_IMAGE chooses the version of Kubernetes."""
+    """The tests' own kind cluster; SYBLINE_E2E_NODE_IMAGE chooses the version of Kubernetes."""
 
-    text = "kind"
+    text = f"the kind cluster {kind.NAME}"
 
     def __init__(self) -> None:
         self._kubeconfig = STATE / "kind-kubeconfig"
+        # Without --kubeconfig, kind would edit the user's.
+        self._where = ["--name", kind.NAME, "--kubeconfig", str(self._kubeconfig)]
 
     def up(self) -> Environment:
-        """Create the cluster, unless it is there."""
-        STATE.mkdir(parents=True, exist_ok=True)
-        where = ["--name", KIND_NAME, "--kubeconfig", str(self._kubeconfig)]
-        if KIND_NAME in run(["kind", "get", "clusters"]).split():
-            stream(["kind", "export", "kubeconfig", *where], deadline_s=PROBE_S)
+        """Create the cluster, unless an earlier run of this tree has kept it."""
+        node_image = os.environ.get("SYBLINE_E2E_NODE_IMAGE", "")
+        is_kept = kind.NAME in run(["kind", "get", "clusters"]).split()
+        if is_kept:
+            self._check_kept(node_image)
         else:
-            _remember("kind")
-            node = os.environ.get("SYBLINE_E2E_NODE_IMAGE", "")
-            image = ["--image", node] if node else []
-            config = ["--config", str(ROOT / "kind-config.yaml"), "--wait", "180s"]
-            stream(["kind", "create", "cluster", *where, *config, *image], deadline_s=START_S)
+            self._check_machine()
         images = wanted_images()
         build(images)
-        load = ["kind", "load", "docker-image", "--name", KIND_NAME, *images.both, *images.released]
+        if not is_kept:
+            _remember("kind")
+            config = ["--config", str(kind.write_config(STATE)), "--wait", "180s"]
+            image = ["--image", node_image] if node_image else []
+            stream(["kind", "create", "cluster", *self._where, *config, *image], deadline_s=START_S)
+        load = ["kind", "load", "docker-image", "--name", kind.NAME, *images.both, *images.released]
         stream(load, deadline_s=LOAD_S)
-        return Environment(str(self._kubeconfig), images, enforces_policies=True)
+        return Environment(str(self._kubeconfig), images, audit_log=str(STATE / "audit" / kind.AUDIT_LOG))
+
+    def _check_kept(self, node_image: str) -> None:
+        if "kind" not in _remembered():
+            raise Failed(
+                f"the kind cluster {kind.NAME} was not created from this directory, and another run may be using it; "
+                f"if none is, run `kind delete cluster --name {kind.NAME}`"
+            )
+        running = run(["docker", "inspect", "--format", "{{.Config.Image}}", f"{kind.NAME}-control-plane"]).strip()
+        if node_image not in ("", running):
+            raise Failed(f"the kept cluster runs {running}, not {node_image}: run `make e2e-down` first")
+
+    def _check_machine(self) -> None:
+        if busy := kind.busy_ports():
+            raise Failed(f"the cluster maps its node ports to {kind.LOOPBACK}, where these are in use: {busy}")
+        if low := kind.low_inotify_limits():
+            print(f'e2e: if pods fail with "too many open files", run `sudo sysctl {" ".join(low)}`', file=sys.stderr)
+
+    def save_logs(self) -> None:
+        """Export the logs of nodes and pods, which are deleted with the cluster."""
+        stream(["kind", "export", "logs", "--name", kind.NAME, str(STATE / "logs")], deadline_s=LOAD_S)
 
     def down(self) -> None:
         """Delete the cluster if it was made here."""
         if "kind" in _remembered():
-            stream(["kind", "delete", "cluster", "--name", KIND_NAME], deadline_s=STOP_S)
+            stream(["kind", "delete", "cluster", *self._where], deadline_s=STOP_S)
             _forget("kind")
 
 
@@ -136,7 +175,9 @@ class Local:
     def up(self) -> Environment:
         """Start it, and the engine that builds the images, unless they run."""
         if self._is_cold():
-            print("e2e: Kubernetes is built first: 15 to 22 minutes on two cores, once", flush=True)
+            print(
+                "e2e: Kubernetes is built first: 4 minutes on two cores with micromamba, otherwise 20, once", flush=True
+            )
             stream([str(LOCAL / "build")], deadline_s=COLD_START_S)
         kubeconfig = _last_line(self.start())
         programs = _last_line(stream([str(LOCAL / "build")], deadline_s=START_S))
@@ -146,7 +187,7 @@ class Local:
         if not _are_on_all_nodes(images):
             self._bring(images)
         audit_log = Path(kubeconfig).parent / "cp" / "log" / "audit.log"
-        return Environment(kubeconfig, images, programs, str(audit_log))
+        return Environment(kubeconfig, images, programs, str(audit_log), may_enforce_policies=False)
 
     def start(self) -> str:
         """Return the output of `up`. If it fails, it is repeated from the beginning, unless the cluster existed before.
@@ -154,7 +195,7 @@ class Local:
         containerd 1.6 sometimes deletes an image that is imported just after its start ("blob not found").
         """
         start = [str(LOCAL / "up")]
-        if self._is_up():
+        if (_state("cluster") / "kubeconfig").exists():  # Someone else started it, so it is never stopped here.
             return stream(start, deadline_s=START_S)
         _remember("cluster")
         try:
@@ -166,8 +207,7 @@ class Local:
 
     def _bring(self, images: Images) -> None:
         stream([str(LOCAL / "base-image"), "3.12"], deadline_s=START_S)
-        socket = _state("engine") / "engine" / "docker.sock"
-        if not _succeeds(["docker", "--host", f"unix://{socket}", "version"]):
+        if not _is_listening(_state("engine") / "engine" / "docker.sock"):
             _remember("engine")
         engine = [str(LOCAL / "engine"), "start"]
         os.environ["DOCKER_HOST"] = _last_line(stream(engine, deadline_s=START_S))
@@ -187,12 +227,8 @@ class Local:
             stream([str(LOCAL / "down")], deadline_s=STOP_S)
             _forget("cluster")
 
-    def _is_up(self) -> bool:
-        kubeconfig, programs = _state("cluster") / "kubeconfig", _programs()
-        if not kubeconfig.exists() or programs is None:
-            return False
-        ask = [str(programs / "kubectl"), "--kubeconfig", str(kubeconfig), "get", "--raw", "/readyz"]
-        return _succeeds([*ask, "--request-timeout", "5s"])
+    def save_logs(self) -> None:
+        """Do nothing, because a failed run has printed the logs of its pods."""
 
     def _is_cold(self) -> bool:
         return _programs() is None
@@ -200,22 +236,33 @@ class Local:
 
 def find() -> Source | None:
     """Return the first way to a cluster that works; None: there is none."""
-    if os.environ.get("KUBECONFIG"):
+    if is_chosen():
         return Given()
-    if _has_kind():
+    if not _lacking_for_kind():
         return Kind()
     if (LOCAL / "up").exists():
         return Local()
     return None
 
 
-def _has_kind() -> bool:
-    """Return whether kind can run here. The engine of ../shared/cluster builds images only."""
-    if shutil.which("kind") is None or shutil.which("docker") is None:
-        return False
-    if str(_state("engine")) in os.environ.get("DOCKER_HOST", ""):
-        return False
-    return _succeeds(["docker", "info"])
+def _lacking(programs: Iterable[str]) -> list[str]:
+    return [program for program in programs if shutil.which(program) is None]
+
+
+def _lacking_for_kind() -> list[str]:
+    """Return what this machine lacks to run the tests on kind."""
+    lacking = _lacking(("docker", "kind", *CLIENTS))
+    only_builds = str(_state("engine")) in os.environ.get("DOCKER_HOST", "")  # the engine of ../shared/cluster
+    if "docker" not in lacking and (only_builds or not _succeeds(["docker", "info"])):
+        lacking.append("a Docker engine that runs containers")
+    return lacking
+
+
+def _is_listening(path: Path) -> bool:
+    """Return whether a program has this socket open. Unlike a request, this does not time out on a busy machine."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(PROBE_S)
+        return probe.connect_ex(str(path)) not in (errno.ENOENT, errno.ECONNREFUSED)
 
 
 def _succeeds(command: list[str]) -> bool:
@@ -278,7 +325,10 @@ def _run(source: Source, arguments: argparse.Namespace) -> int:
     try:
         environment = source.up()
         print(f"e2e: on {source.text}, {environment.images.broker}", flush=True)
-        return follow(arguments.command, deadline_s=arguments.limit_s, environment=environment.variables)
+        status = follow(arguments.command, deadline_s=arguments.limit_s, environment=environment.variables)
+        if status:
+            source.save_logs()
+        return status
     finally:
         if not arguments.keep:
             source.down()
@@ -310,9 +360,11 @@ def main() -> int:
         if arguments.action == "down":
             end_all()
             return 0
+        if os.environ.get("KUBECONFIG") and not is_chosen():
+            print(f"e2e: KUBECONFIG is ignored; {VARIABLE} chooses an existing cluster", file=sys.stderr)
         source = find()
         if source is None:
-            print(f"e2e: {NOTHING}", file=sys.stderr)
+            print(f"e2e: {NOTHING.format(lacking=', '.join(_lacking_for_kind()))}", file=sys.stderr)
             return NOTHING_STATUS
         if arguments.action == "run":
             return _run(source, arguments)

@@ -4,8 +4,8 @@ For each crash point, the operator is started so that it ends there, and then st
 same state as without a crash, and clients that go on meanwhile must receive every message once. In workflows that take
 minutes, operators crash at all points during one change.
 After that, clusters live from founding to deletion with operators that each end at their first write. The operator runs
-on this machine (`host_operator.py`), and the cluster on the Kubernetes that KUBECONFIG names. Prints a table. The exit
-status is 0 if there was no problem.
+on this machine (`host_operator.py`), and the cluster on the Kubernetes of SYBLINE_E2E_KUBECONFIG. Prints a table.
+The exit status is 0 if there was no problem.
 """
 
 import argparse
@@ -24,6 +24,7 @@ from sybline_operator.crash_points import EXIT_STATUS
 from sybline_operator.names import CLUSTER_LABEL, TEMPLATE_ANNOTATION
 from sybline_operator.planning.reasons import STEPS
 from tests.e2e.api_server import define_clusters
+from tests.e2e.chosen import use_or_exit
 from tests.e2e.clients import clients_of
 from tests.e2e.crash_workflows import (
     LIFE,
@@ -345,6 +346,7 @@ def main() -> int:
     print(f"seed {arguments.seed}", flush=True)
     only = re.compile(arguments.only)
     kube = Kube(arguments.namespace)
+    use_or_exit()
     check_routes()
     define_clusters()
     create_namespace(kube, restricted=False)

@@ -1,10 +1,11 @@
-"""Puts resource definitions into an API server. Those of other projects come from their Go modules."""
+"""Puts resource definitions into an API server. Those of other projects come from their Go modules, if possible."""
 
 import json
+import sys
 from pathlib import Path
 from typing import Final
 
-from tests.e2e.kube import run
+from tests.e2e.kube import Failed, run
 
 DOWNLOAD_S: Final = 180.0
 
@@ -24,11 +25,17 @@ def is_defined(name: str) -> bool:
     return bool(run(["kubectl", "get", "crd", name, "--ignore-not-found", "-o", "name"]))
 
 
-def files_of(module: str, *names: str) -> list[str]:
-    """Return the text of files of a Go module.
-
-    Raises:
-        Failed, OSError: Go is missing, its modules cannot be fetched, or there is no such file.
-    """
-    told = json.loads(run(["go", "mod", "download", "-json", module], deadline_s=DOWNLOAD_S))
-    return [(Path(told["Dir"]) / name).read_text() for name in names]
+def foreign_definition(module: str, file: str, name: str, kind: str) -> str:
+    """Return the definition `name` from a file of a Go module. Without Go or a network, return one without a schema."""
+    try:
+        found = json.loads(run(["go", "mod", "download", "-json", module], deadline_s=DOWNLOAD_S))
+        return (Path(found["Dir"]) / file).read_text()
+    except Failed as error:
+        print(f"e2e: the fields of a {kind} are not validated: {error}", file=sys.stderr)
+    plural, _, group = name.partition(".")
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    version = {"name": "v1", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    names = {"plural": plural, "singular": kind.lower(), "kind": kind}
+    spec = {"group": group, "scope": "Namespaced", "names": names, "versions": [version]}
+    header = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    return json.dumps({**header, "metadata": {"name": name}, "spec": spec})

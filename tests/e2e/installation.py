@@ -11,6 +11,7 @@ from tests.e2e.kube import Failed, Kube, run, wait_for
 RELEASE: Final = "sybline-operator"
 CHARTS: Final = Path(__file__).parents[2] / "charts"
 OPERATOR_CHART: Final = str(CHARTS / "sybline-operator")
+OPERATOR_VALUES: Final = Path(OPERATOR_CHART) / "values.yaml"
 CRD: Final = "syblineclusters.sybline.io"
 # On the namespaces of runs, so that leftovers can be found.
 LABEL: Final = "sybline.io/end-to-end"
@@ -74,7 +75,7 @@ def install_operator(kube: Kube, image: str, broker_image: str, *settings: str) 
         f"brokerImage={broker_image}",
         f"watchNamespaces={{{kube.namespace}}}",
         "crd.install=false",
-        "replicas=1",  # so that its metrics and log are in one pod; scenarios/operator.py runs the default
+        "replicas=1",  # so that its metrics and log are in one pod; scenarios/failover.py runs the default
         *settings,
     ]
     helm(kube, "install", RELEASE, OPERATOR_CHART, *_sets(values))

@@ -19,6 +19,10 @@ class Failed(Exception):
     """A command failed, or a condition did not come true in time."""
 
 
+class Unsupported(Failed):
+    """A scenario cannot run on this kind of cluster, and has changed nothing."""
+
+
 def run(command: Sequence[str], *, text: str = "", deadline_s: float = COMMAND_S) -> str:
     """Run a command and return what it printed.
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from tests.e2e.kind import mapped_addresses
 from tests.e2e.kube import Json, Kube, wait_for
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -70,13 +71,18 @@ class Life:
         }
 
     # --- clients ---
-    def addresses(self) -> list[str]:
-        """Return the addresses of the members' Service outside Kubernetes: a port of every node."""
+    def node_port(self) -> int:
+        """Return the node port of the members' Service."""
         ports = self.kube.get("service", self.name)["spec"]["ports"]
         [port] = [port["nodePort"] for port in ports if port["name"] == CLIENT_PORT]
-        return [
+        return int(port)
+
+    def addresses(self) -> list[str]:
+        """Return the addresses of the members' Service outside Kubernetes: a port of every node."""
+        port, nodes = self.node_port(), list(self.kube.list("node"))
+        return mapped_addresses(nodes, port) or [
             f"{address['address']}:{port}"
-            for node in self.kube.list("node")
+            for node in nodes
             for address in node["status"]["addresses"]
             if address["type"] == "InternalIP"
         ]

@@ -1,4 +1,4 @@
-"""The README's five commands, run as they are written there: `python -m tests.e2e.readme`, with KUBECONFIG set.
+"""The README's five commands, run as they are written there: `python -m tests.e2e.readme`, as a part of `make e2e`.
 
 The commands below them must open the console. Then operator/install.yaml installs the operator instead of Helm, and is
 removed again, by the commands at its top.
@@ -24,6 +24,7 @@ from typing import Final
 from charts.generate import MANIFEST, SOURCE
 from tests.e2e.api_server import define_clusters
 from tests.e2e.audit import AuditTrail, account
+from tests.e2e.chosen import use_or_exit
 from tests.e2e.images import ROOT
 from tests.e2e.installation import CRD, LABEL, RELEASE, create_namespace, delete_namespace, exists, tell_state
 from tests.e2e.kube import Failed, Json, Kube, run, wait_for
@@ -116,6 +117,7 @@ def replace_helm(operator: Kube, here: Kube) -> None:
 
 def main() -> int:
     """Run the commands, check the client's output, and clean up."""
+    use_or_exit()
     here, operator = Kube(f"sybline-e2e-{secrets.token_hex(3)}"), Kube(OPERATOR_NAMESPACE)
     _make_room(operator)
     create_namespace(here)
@@ -204,6 +206,7 @@ def _refuse_cluster_in_use() -> None:
         raise SystemExit(
             "e2e: this Kubernetes cluster is in use, and the tests install an operator that acts on all of it: "
             + ", ".join(theirs)
+            + "; unset SYBLINE_E2E_KUBECONFIG to let them create a cluster of their own"
         )
 
 

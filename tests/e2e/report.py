@@ -17,6 +17,7 @@ class Table:
     title: str
     rows: list[Row] = field(default_factory=list)
     facts: list[tuple[str, str]] = field(default_factory=list)
+    skipped: list[tuple[str, str]] = field(default_factory=list)  # scenarios, each with the reason
     verdict: Report | None = None
     is_complete: bool = False
 
@@ -41,7 +42,8 @@ class Table:
                 for row in self.rows
             ],
         )
-        facts = _table(("what", "figure"), [*self.facts, *self._findings()])
+        skipped = [(name, f"not run: {why}") for name, why in self.skipped]
+        facts = _table(("what", "figure"), [*skipped, *self.facts, *self._findings()])
         return f"# {self.title}\n\n{scenarios}\n\n{facts}\n"
 
     def _findings(self) -> list[tuple[str, str]]:

@@ -1,6 +1,6 @@
 """An operator whose connection to the API server is cut, silent or partly refused. It goes on without a restart.
 
-Needs KUBECONFIG. A proxy is between the two. No pod ever runs. The tests change a Service, and the operator undoes it.
+Needs Kubernetes. A proxy is between the two. No pod ever runs. The tests change a Service, and the operator undoes it.
 """
 
 import os

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from sybline_operator.metrics import Metrics
-from tests.e2e import cluster
+from tests.e2e import chosen, cluster, kind
 from tests.e2e.__main__ import all_scenarios, check_rest, choose, count_writes, forbidden
 from tests.e2e.audit import AuditTrail, account
 from tests.e2e.crash_matrix import left_out
-from tests.e2e.images import ROOT, content_tag
+from tests.e2e.images import ROOT, Images, content_tag
 from tests.e2e.kube import Failed, Json
 from tests.e2e.life import Life, Scenario, is_at_rest
 from tests.e2e.measure import Row, metric
@@ -20,12 +20,15 @@ from tests.e2e.readme import manifest_commands, objects_in
 from tests.e2e.report import Table
 from tests.support.checker import Finding, Report
 
+KIND_NEEDS = ("docker", "kind", "kubectl", "helm")
+
 
 # --- the choice of a cluster ---
 @pytest.fixture
 def bare(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> pytest.MonkeyPatch:
     """Take away everything that gives a cluster."""
-    monkeypatch.delenv("KUBECONFIG", raising=False)
+    monkeypatch.delenv(chosen.VARIABLE, raising=False)
+    chosen.use_chosen_cluster.cache_clear()
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(cluster, "LOCAL", tmp_path / "nowhere")
     return monkeypatch
@@ -37,22 +40,85 @@ def program(directory: Path, name: str, status: int) -> None:
     file.chmod(0o755)
 
 
-def test_a_given_kubeconfig_comes_before_everything(bare: pytest.MonkeyPatch) -> None:
-    bare.setenv("KUBECONFIG", "/some/where")
+def test_a_chosen_kubeconfig_comes_before_everything(bare: pytest.MonkeyPatch) -> None:
+    bare.setenv(chosen.VARIABLE, "/some/where")
     assert isinstance(cluster.find(), cluster.Given)
 
 
-def test_kind_is_used_where_docker_answers(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    for name in ("kind", "docker"):
-        program(tmp_path, name, 0)
-    assert isinstance(cluster.find(), cluster.Kind)
+def test_the_users_current_cluster_is_never_used(bare: pytest.MonkeyPatch) -> None:
+    bare.setenv("KUBECONFIG", "/production")
+    assert cluster.find() is None
+    with pytest.raises(SystemExit, match="KUBECONFIG alone is not used"):
+        chosen.use_or_exit()
+
+
+@pytest.fixture
+def kind_calls(bare: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    """Install programs that record their calls. kind lists the clusters that $CLUSTERS has."""
+    calls = tmp_path / "calls"
+    for name in KIND_NEEDS:
+        (tmp_path / name).write_text(f'#!/bin/sh\necho {name} "$@" >>{calls}\necho "$CLUSTERS"\n')
+        (tmp_path / name).chmod(0o755)
+    bare.setenv("CLUSTERS", "sybline")  # the README's
+    bare.setattr(cluster, "STATE", tmp_path / "state")
+    bare.setattr(cluster, "wanted_images", lambda: Images("a:1", "b:1"))
+    bare.setattr(kind, "busy_ports", list)
+    bare.setattr("sys.argv", ["cluster", "run", "--", "/bin/sh", "-c", "exit 7"])
+    return calls
+
+
+def test_kind_gets_a_cluster_of_its_own_whose_logs_outlive_a_failed_run(kind_calls: Path) -> None:
+    assert cluster.main() == 7
+    calls = [line.split() for line in kind_calls.read_text().splitlines() if line.startswith("kind")][1:]
+    assert [call[1] for call in calls] == ["create", "load", "export", "delete"]
+    assert {call[call.index("--name") + 1] for call in calls} == {"sybline-e2e"}
+    assert all("--kubeconfig" in call for call in (calls[0], calls[-1]))
+
+
+def test_a_kind_cluster_of_another_run_is_left_alone(
+    bare: pytest.MonkeyPatch, kind_calls: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    bare.setenv("CLUSTERS", kind.NAME)
+    assert cluster.main() == 1
+    assert "kind delete cluster --name sybline-e2e" in capsys.readouterr().err
+    assert kind_calls.read_text().splitlines() == ["docker info", "kind get clusters"]
+
+
+def test_a_missing_program_is_named_before_anything_is_created(
+    kind_calls: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "helm").unlink()
+    assert cluster.main() == 2
+    assert "this machine lacks: helm\n" in capsys.readouterr().err
+    assert "kind" not in kind_calls.read_text()
+
+
+def test_every_node_port_of_kind_is_reached_on_loopback(tmp_path: Path) -> None:
+    nodes = json.loads(kind.write_config(tmp_path).read_text())["nodes"]
+    seen = [{"metadata": {"labels": node.get("labels", {})}} for node in nodes]
+    mappings = [mapping for node in nodes for mapping in node.get("extraPortMappings", ())]
+    for port in kind.NODE_PORTS:
+        mapped = [f"{each['listenAddress']}:{each['hostPort']}" for each in mappings if each["containerPort"] == port]
+        assert kind.mapped_addresses(seen, port) == mapped
+    assert len({each["hostPort"] for each in mappings}) == kind.WORKERS * len(kind.NODE_PORTS)
+
+
+def test_a_cluster_that_was_running_before_is_not_stopped(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    program(tmp_path, "up", 0)
+    program(tmp_path, "down", 1)
+    (tmp_path / "kubeconfig").touch()
+    bare.setattr(cluster, "LOCAL", tmp_path)
+    bare.setattr(cluster, "STATE", tmp_path / "state")
+    bare.setenv("SYBLINE_CLUSTER_STATE", str(tmp_path))
+    cluster.Local().start()
+    cluster.end_all()
 
 
 def test_where_docker_does_not_answer_the_cluster_beside_the_repository_is_used(
     bare: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    program(tmp_path, "kind", 0)
-    program(tmp_path, "docker", 1)
+    for name in KIND_NEEDS:
+        program(tmp_path, name, int(name == "docker"))
     program(tmp_path, "up", 0)
     bare.setattr(cluster, "LOCAL", tmp_path)
     assert isinstance(cluster.find(), cluster.Local)
@@ -77,7 +143,7 @@ def test_a_cluster_that_does_not_start_is_tried_once_more_from_nothing(
 def test_what_was_left_running_is_ended_although_another_cluster_would_be_taken_now(
     bare: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    for name in ("kind", "docker", "down"):
+    for name in (*KIND_NEEDS, "down"):
         program(tmp_path, name, 0)
     bare.setattr(cluster, "LOCAL", tmp_path)
     bare.setattr(cluster, "STATE", tmp_path)
@@ -88,7 +154,7 @@ def test_what_was_left_running_is_ended_although_another_cluster_would_be_taken_
 
 
 def test_an_engine_that_only_builds_images_is_nothing_for_kind(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    for name in ("kind", "docker"):
+    for name in KIND_NEEDS:
         program(tmp_path, name, 0)
     bare.setenv("SYBLINE_ENGINE_STATE", str(tmp_path))
     bare.setenv("DOCKER_HOST", f"unix://{tmp_path}/engine/docker.sock")
@@ -100,7 +166,7 @@ def test_with_nothing_it_says_what_to_do_and_ends_with_status_2(
 ) -> None:
     bare.setattr("sys.argv", ["cluster", "run", "true"])
     assert cluster.main() == 2
-    assert "KUBECONFIG=" in capsys.readouterr().err
+    assert "set SYBLINE_E2E_KUBECONFIG" in capsys.readouterr().err
 
 
 # --- commands with a deadline ---

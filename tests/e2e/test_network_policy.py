@@ -1,4 +1,4 @@
-"""Which pods reach which port of the members, on a Kubernetes that enforces NetworkPolicies, as kind does.
+"""Which pods reach which port of the members, on a Kubernetes that enforces NetworkPolicies.
 
 The pods here have the labels of members, of the operator, or none of these, and listen on all ports.
 """
@@ -17,8 +17,9 @@ from sybline_operator.manifests.network import network_policy
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, REST_PORT, Names
 from sybline_operator.resource.parsing import parse_spec
 from tests.e2e.api_server import own_namespace
-from tests.e2e.kube import Json, Kube, wait_for
+from tests.e2e.kube import Failed, Json, Kube, wait_for
 from tests.operator.desired import OWNER
+from tests.support.needs import missing
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.network_policies]
 
@@ -26,9 +27,11 @@ IMAGE: Final = os.environ.get("SYBLINE_E2E_IMAGE", f"sybline:{VERSION}")
 PYTHON: Final = "/opt/sybline/bin/python"
 PORTS: Final = [CLIENT_PORT, HTTP_PORT, PEER_PORT, REST_PORT]
 LISTEN: Final = f"""\
-import signal, socket
-listening = [socket.create_server(("", port), backlog=64) for port in {PORTS}]
-signal.sigwait([signal.SIGTERM])
+import select, socket
+listening = [socket.create_server(("", port)) for port in {PORTS}]
+while True:
+    for listener in select.select(listening, [], [])[0]:
+        listener.accept()[0].close()
 """
 KNOCK: Final = f"""\
 import socket, sys
@@ -42,6 +45,7 @@ print([port for port in {PORTS} if is_open(port)])
 """
 STARTED_S: Final = 110.0
 IN_FORCE_S: Final = 120.0  # from a changed policy to the nodes' filters; one look at all ports takes some 15 seconds
+ENFORCED_S: Final = 30.0
 SERVED: Final = [CLIENT_PORT, HTTP_PORT, REST_PORT]  # to others than members
 
 
@@ -92,6 +96,18 @@ def policy(names: Names, operator: str, **allowed: list[Json]) -> Json:
     return body
 
 
+def require_enforcement(kube: Kube, visitor: Door, address: str) -> None:
+    """Skip unless a policy that denies everything has an effect. On some kernels, kind's network ignores policies."""
+    wait_for("all ports are open without a policy", lambda: visitor.reaches(address) == PORTS, deadline_s=IN_FORCE_S)
+    header = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny-all"}}
+    kube.apply({**header, "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}})
+    try:
+        wait_for("no port is open", lambda: not visitor.reaches(address), deadline_s=ENFORCED_S)
+    except Failed:
+        missing("this cluster does not enforce NetworkPolicies; kind needs a kernel with CONFIG_NFT_QUEUE")
+    kube.kubectl("delete", "networkpolicy", "deny-all")
+
+
 def test_strangers_reach_what_the_spec_gives_them_and_the_operator_what_it_needs(
     api: KubernetesApi, names: Names, elsewhere: Kube
 ) -> None:
@@ -103,6 +119,7 @@ def test_strangers_reach_what_the_spec_gives_them_and_the_operator_what_it_needs
     address = other.address()
     for door in (member, impostor, operator, stranger):
         door.address()
+    require_enforcement(here, stranger, address)
 
     def reached() -> list[list[int]]:
         return [door.reaches(address) for door in (member, operator, stranger, impostor)]

@@ -1,6 +1,6 @@
 """A real API server and Helm accept charts, manifest, golden files and examples as they are written.
 
-Needs KUBECONFIG and Helm. All requests are strict dry runs: nothing runs, and an unknown field is an error.
+Needs Kubernetes and Helm. All requests are strict dry runs: nothing runs, and an unknown field is an error.
 """
 
 import pytest

@@ -1,6 +1,6 @@
 """The steps of a recovery and a real API server: what is written, and what is deleted. Each step is done twice.
 
-Needs KUBECONFIG. No member runs. The planner's tests and the end-to-end scenario have the members' side.
+Needs Kubernetes. No member runs. The planner's tests and the end-to-end scenario have the members' side.
 """
 
 import pytest

@@ -1,6 +1,6 @@
 """Settings and restarts with a real API server: which changes reach pods and files, and which do not.
 
-Needs KUBECONFIG. No pod of these clusters ever runs, so no member is called.
+Needs Kubernetes. No pod of these clusters ever runs, so no member is called.
 """
 
 from typing import Any

@@ -1,6 +1,6 @@
 """Disks with a real API server: they grow or are refused, the StatefulSet is made again, and every crash is survived.
 
-Needs KUBECONFIG, of a cluster with controllers. No pod of these clusters ever runs, so no member is called. The tests
+Needs Kubernetes with controllers. No pod of these clusters ever runs, so no member is called. The tests
 stand in for the provisioner.
 """
 
@@ -18,7 +18,7 @@ from tests.e2e.api_server import cluster
 from tests.e2e.installation import create_namespace
 from tests.e2e.kube import Json, Kube, run, wait_for
 
-pytestmark = pytest.mark.kubernetes
+pytestmark = [pytest.mark.kubernetes, pytest.mark.usefixtures("definitions")]
 NOW = "2026-01-01T00:00:00Z"
 SETTLED_S = 60.0
 CLAIM = ("v1", "PersistentVolumeClaim")
@@ -85,9 +85,12 @@ class Site:
 
     def make_disks(self) -> None:
         """Make a volume for each claim, bound to it."""
-        for ordinal in range(3):
-            name = f"{self.names.namespace}-{ordinal}"
+        names = [f"{self.names.namespace}-{ordinal}" for ordinal in range(3)]
+        for ordinal, name in enumerate(names):
             self.api.create(volume(name, self.names, ordinal, self.class_name))
+        # A claim that the controller sees before its volume is bound only at the next resync, up to 15 s later.
+        run(["kubectl", "wait", "--for=jsonpath={.status.phase}=Available", *(f"pv/{name}" for name in names)])
+        for ordinal, name in enumerate(names):
             self.api.create(claim(name, self.names, ordinal, self.class_name))
         wait_for("all disks are bound", self._are_bound, deadline_s=SETTLED_S)
 

@@ -1,6 +1,6 @@
 """Certificates with a real API server: each source, a replacement of the CA, and refusals.
 
-Needs KUBECONFIG. No pod of these clusters ever runs, so the operator waits only for clients, by a clock of the test.
+Needs Kubernetes. No pod of these clusters ever runs, so the operator waits only for clients, by a clock of the test.
 """
 
 import base64

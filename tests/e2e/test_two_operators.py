@@ -1,6 +1,6 @@
 """Two operator processes and a real API server: one acts, the other takes over, and they never act at the same time.
 
-Needs KUBECONFIG. No pod ever runs. The tests change a Service, and the operator undoes it.
+Needs Kubernetes. No pod ever runs. The tests change a Service, and the operator undoes it.
 """
 
 import json

@@ -22,6 +22,8 @@ def restart_console(life: Life) -> None:
     with forwarded(life, port):
         cookie = log_in(port)
         wait_all_serve(port, cookie)
+    wait_for("the condition Console is True", lambda: life.condition("Console") == "True", deadline_s=SETTLED_S)
+    assert len(life.pods()) == 3, "the console's pod has the label by which users select members"
     wait_for("there is an Ingress for the host", lambda: hosts(life) == [HOST], deadline_s=SETTLED_S)
     life.kube.kubectl("delete", "pod", "-l", selector(life))
     with forwarded(life, port):

@@ -26,7 +26,7 @@ def make_again(life: Life) -> None:
     life.settle(3)
     asyncio.run(_leave_behind(life))
     spec, uid, members = life.body()["spec"], life.status()["clusterUid"], _members(life)
-    port = life.addresses()[0].rpartition(":")[2]
+    port = life.node_port()
     life.uninstall()
 
     life.kube.apply({**life.resource(3), "spec": spec})
@@ -67,13 +67,13 @@ async def _find_again(life: Life) -> None:
         await client.call("DeleteUser", mq_pb2.UserInformation(username=USER))
 
 
-def _give_port(life: Life, port: str) -> bool:
+def _give_port(life: Life, port: int) -> bool:
     """Give the new Service the port of the old one, which the load uses; False: the old Service still exists."""
     service = life.kube.get("service", life.name)
     [owner], [only] = service["metadata"]["ownerReferences"], service["spec"]["ports"]
     if owner["uid"] != life.body()["metadata"]["uid"]:
         return False
-    ports = json.dumps({"spec": {"ports": [{**only, "nodePort": int(port)}]}})
+    ports = json.dumps({"spec": {"ports": [{**only, "nodePort": port}]}})
     life.kube.kubectl("patch", "service", life.name, "--type=merge", "-p", ports)
     return True
 

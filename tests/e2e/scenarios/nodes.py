@@ -1,15 +1,18 @@
 """Nodes: one is drained, one is lost for good, and the operator does nothing unsafe while a member is away."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import grpc
 
-from tests.e2e.kube import Kube, run, wait_for
+from tests.e2e.installation import RELEASE
+from tests.e2e.kube import Kube, Unsupported, run, wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario
+from tests.e2e.measure import OPERATOR_LABEL
 from tests.e2e.scenarios.disks import claims, ids, reason_of
 
 TEST_CLUSTER: Final = Path(__file__).parents[3].parent / "shared" / "cluster"  # has no docker
@@ -27,12 +30,43 @@ class Plug:
 
 
 def plug_of(kube: Kube, node: str) -> Plug:
-    """Return how to cut a node's power. A node of kind is a container, and one of the test cluster has a number."""
+    """Return how to cut a node's power. A node of kind is a container, and one of the test cluster has a number.
+
+    Raises:
+        Unsupported: it is neither.
+    """
     provider = kube.get("node", node)["spec"].get("providerID", "")
     if provider.startswith("kind://"):
         return Plug(["docker", "kill", node], ["docker", "start", node])
     number = node.removeprefix("node")
+    if not (number.isdecimal() and TEST_CLUSTER.exists()):
+        raise Unsupported(f"the tests cannot switch off the node {node}")
     return Plug([str(TEST_CLUSTER / "node-stop"), number], [str(TEST_CLUSTER / "node-start"), number])
+
+
+@contextmanager
+def powered_off(life: Life, node: str) -> Iterator[None]:
+    """Cut the power of a node for the time of a block. Afterwards, wait until clients reach members through it."""
+    plug = plug_of(life.kube, node)
+    run(plug.out)
+    try:
+        yield
+    finally:
+        run(plug.back)
+    wait_for(f"{node} is back", lambda: _is_ready(life.kube, node), deadline_s=SETTLED_S)
+    wait_for("all nodes lead clients", lambda: _all_lead_clients(life), deadline_s=SETTLED_S)
+
+
+def _move_operator_from(kube: Kube, node: str) -> None:
+    """Keep the run's single operator off a node that is about to fail; failover.py loses the operator's node."""
+    if all(pod["spec"].get("nodeName") != node for pod in kube.list("pod", OPERATOR_LABEL)):
+        return
+    kube.kubectl("cordon", node)
+    try:
+        kube.kubectl("delete", "pod", "-l", OPERATOR_LABEL)
+        kube.kubectl("rollout", "status", f"deployment/{RELEASE}")
+    finally:
+        kube.kubectl("uncordon", node)
 
 
 def drain(life: Life) -> None:
@@ -85,9 +119,8 @@ def lose(life: Life) -> None:
     nodes = [member["node"] for member in life.members()]
     lost = next(m for m in life.members() if m["role"] == "voter" and nodes.count(m["node"]) == 1)
     name, node = lost["name"], lost["node"]
-    plug = plug_of(life.kube, node)
-    run(plug.out)
-    try:
+    _move_operator_from(life.kube, node)
+    with powered_off(life, node):
         wait_for("the silent node is told", lambda: _is_told(life, name), deadline_s=EVICTED_S)
         life.kube.kubectl("delete", "pvc", f"data-{name}", "--wait=false")
         life.kube.kubectl("delete", "pod", name, "--grace-period=0", "--force")
@@ -99,10 +132,6 @@ def lose(life: Life) -> None:
         life.settle(3)
         assert life.pods()[name]["spec"]["nodeName"] != node
         assert claims(life)[f"data-{name}"]["metadata"]["uid"] != lost["claimUid"]
-    finally:
-        run(plug.back)
-    wait_for(f"{node} is back", lambda: _is_ready(life.kube, node), deadline_s=SETTLED_S)
-    wait_for("all nodes lead clients", lambda: _all_lead_clients(life), deadline_s=SETTLED_S)
     life.settle(3)
     _move_apart(life)
 
@@ -126,18 +155,13 @@ def _move_apart(life: Life) -> None:
 def lose_power(life: Life) -> None:
     """Switch off the leader's node for a while. The status soon names the new leader, and the members that serve."""
     leader = life.member("leader")
-    plug = plug_of(life.kube, leader["node"])
-    run(plug.out)
-    try:
+    _move_operator_from(life.kube, leader["node"])
+    with powered_off(life, leader["node"]):
         took_s = wait_for(
             "the status names a new leader", lambda: _leads_elsewhere(life, leader["name"]), deadline_s=60.0
         )
         assert took_s < NOTICED_S, f"the dead leader was named for {took_s:.0f} s"
         wait_for("two members serve", lambda: life.status()["readyReplicas"] == 2, deadline_s=NOTICED_S)
-    finally:
-        run(plug.back)
-    wait_for(f"{leader['node']} is back", lambda: _is_ready(life.kube, leader["node"]), deadline_s=SETTLED_S)
-    wait_for("all nodes lead clients", lambda: _all_lead_clients(life), deadline_s=SETTLED_S)
     life.settle(3)
 
 
