@@ -80,6 +80,7 @@ nav:
       - operations/replace-a-node.md
       - operations/quorum-loss.md
       - operations/backup.md
+      - operations/disk-snapshots.md
       - operations/queues.md
       - operations/certificates.md
       - operations/proxies.md

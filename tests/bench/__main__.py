@@ -21,6 +21,7 @@ from pathlib import Path
 import uvloop
 
 from tests.bench.backlogs import backlog_large, backlog_small
+from tests.bench.backup import backup
 from tests.bench.checkpoints import checkpoints
 from tests.bench.costs import costs
 from tests.bench.install import install
@@ -37,6 +38,7 @@ SECTIONS = {**RATES, "costs": costs}
 LONG_SECTIONS = {
     "backlog-small": backlog_small,
     "backlog-large": backlog_large,
+    "backup": backup,
     "checkpoints": checkpoints,
     "install": install,
     "logins": logins,

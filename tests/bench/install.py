@@ -29,7 +29,7 @@ BACKLOG, STEADY = "install-backlog", "install-steady"
 
 
 @dataclass
-class _Publisher:
+class SteadyPublisher:
     """Publishes at a steady rate and remembers how long each took, by phase."""
 
     client: Client
@@ -57,8 +57,8 @@ async def install(own: OwnCluster) -> None:
             for queue in (BACKLOG, STEADY):
                 await client.create_queue(queue, size=QUEUE_SIZE)
             await backlog.fill(cluster[leader].address, client.metadata)
-            publisher = _Publisher(client)
-            async with _publishing(publisher):
+            publisher = SteadyPublisher(client)
+            async with publishing(publisher):
                 await asyncio.sleep(max(2.0, BEFORE_S * own.scale))
                 joiner = cluster.add_joiner()
                 publisher.phase = "during"
@@ -69,7 +69,7 @@ async def install(own: OwnCluster) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _publishing(publisher: _Publisher) -> AsyncIterator[None]:
+async def publishing(publisher: SteadyPublisher) -> AsyncIterator[None]:
     """Publish for the time of a block; an error of it ends the block."""
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(publisher.run())
@@ -94,7 +94,7 @@ async def _let_in(cluster: Cluster, leader: int, joiner: Member) -> float:
 
 
 async def _print(
-    own: OwnCluster, cluster: Cluster, leader: int, joiner: Member, publisher: _Publisher, seconds: float
+    own: OwnCluster, cluster: Cluster, leader: int, joiner: Member, publisher: SteadyPublisher, seconds: float
 ) -> None:
     report = own.report
     received = await asyncio.to_thread(stored_bytes, joiner.data_dir)

@@ -14,6 +14,7 @@ from tests.support.cluster import Cluster, started_by_forks
 # By their duration. They begin first, so that the run does not wait for one of them at the end.
 LONGEST = (
     "test_membership",
+    "test_backup",
     "test_dev",
     "test_durability",
     "test_disk_faults",

@@ -52,6 +52,7 @@ from sybline.state_machine.commands import (
     RenewPasswordHash,
     RenewSession,
     ReplaceRole,
+    ResetAccess,
     SetPassword,
     SetQueueAccess,
     SetQueueOwner,
@@ -353,6 +354,8 @@ class CommandLog:
 
     def _logout(self) -> AnyCommand:
         rng, caller = self._rng, self._caller()
+        if self._machine.version >= ResetAccess.since and rng.random() < 0.1:
+            return ResetAccess(rng.choice(USERS), rng.choice((None, PASSWORD)))
         if rng.random() < 0.3:
             return RenewSession(caller, _token(f"token-{rng.randint(0, len(self.log))}"), 10_000)
         if rng.random() < 0.3:

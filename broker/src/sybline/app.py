@@ -339,6 +339,7 @@ class MemberProcess:
             earlier_admin_passwords=self._administrator.earlier_passwords,
             has_shared_address=lambda: self._live.effective.grpc.shared_address,
             stored_sessions=self._stored_sessions,
+            open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(

@@ -186,7 +186,7 @@ def test_all_methods_of_all_services_are_there_from_the_start(metrics: Metrics) 
     services = [service for each in contracts for service in each.DESCRIPTOR.services_by_name.values()]
     methods = {(service.full_name, method.name) for service in services for method in service.methods}
     assert len(started) == len(methods) > 40
-    assert len([name for name in started if 'grpc_type="bidi_stream"' in name]) == 2
+    assert len([name for name in started if 'grpc_type="bidi_stream"' in name]) == 3
 
 
 def test_bugs_and_failed_logins_are_counted(metrics: Metrics) -> None:

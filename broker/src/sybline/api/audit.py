@@ -90,5 +90,10 @@ def audit_password_hashes(call: Call, usernames: Sequence[str]) -> None:
     _write_line(call, "ReadPasswordHashes", usernames=usernames)
 
 
+def audit_backup(call: Call, index: int) -> None:
+    """Log that a caller reads a snapshot, which has all messages and password hashes."""
+    _write_line(call, "ReadSnapshot", index=index)
+
+
 def _write_line(call: Call, action: str, **fields: object) -> None:
     log.info("administered", action=action, by=call.caller.user, source=call.source(), **fields)

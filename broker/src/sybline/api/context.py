@@ -1,6 +1,6 @@
 """The objects that the API needs from the rest of the member. `app` builds them once."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
@@ -11,7 +11,7 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
 from sybline.queue_options import QueueOptions
-from sybline.replication.interface import ReplicatedLog
+from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
 from sybline.state_machine.machine import StateMachine
 
 if TYPE_CHECKING:
@@ -116,6 +116,7 @@ class ApiContext:
     # Returns whether clients know one address for all members. This may change while the member runs.
     has_shared_address: Callable[[], bool] = lambda: False
     stored_sessions: "StoredSessions | None" = None  # None if all sessions are in the log
+    open_snapshot: Callable[[], Awaitable[PinnedSnapshot]] | None = None  # for backups; None without a disk
     has_audit_log: bool = True  # false for in-memory clusters
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
     # Larger requests are read up to this size, so that they can be rejected with a reason.

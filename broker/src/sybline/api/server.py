@@ -14,6 +14,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from sybline import limits
 from sybline.addresses import join_address
+from sybline.api.admin.backups import BACKUPS_SERVICE_NAME, BackupsService
 from sybline.api.admin.service import (
     ACCOUNTS_SERVICE_NAME,
     ADMIN_SERVICE_NAME,
@@ -42,6 +43,7 @@ _SERVICES: Final = (
     QUEUES_SERVICE_NAME,
     ACCOUNTS_SERVICE_NAME,
     STREAMS_SERVICE_NAME,
+    BACKUPS_SERVICE_NAME,
 )
 _PORT_POLL_S: Final = 0.01
 OPTIONS: Final = (
@@ -163,6 +165,7 @@ class ApiServer:
                     self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls.consumers
                 ),
                 self._streams,
+                BackupsService(self._parts, self._gate, self._dispatcher, self._long_calls),
                 self._open_services(),
             )
         )

@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 from sybline.cli.arguments import hide_secrets, parse_text
 from sybline.cli.bench import command as bench
 from sybline.cli.commands import (
+    backup,
     completion,
     config_check,
     console,
@@ -54,6 +55,7 @@ _COMMANDS = (
     top,
     console,
     bench,
+    backup,
     recover,
     log_files,
     config_check,

@@ -72,14 +72,14 @@ async def show_result(
     """
     shown = await fetch()
     if arguments.watch is None:
-        print(_format(shown, arguments.output))
+        print(format_result(shown, arguments.output))
         return shown.status
     import asyncio
 
     from sybline.cli.member_client import CallFailed
 
     while True:
-        _print_again(_format(shown, arguments.output, is_one_of_many=True), arguments.output)
+        _print_again(format_result(shown, arguments.output, is_one_of_many=True), arguments.output)
         while True:
             await asyncio.sleep(arguments.watch)
             client.extend(arguments.timeout)
@@ -97,7 +97,7 @@ def _print_again(text: str, output: str) -> None:
     print(f"{_CLEAR if output == 'table' and sys.stdout.isatty() else ''}{text}", flush=True)
 
 
-def _format(shown: CommandResult, output: str, *, is_one_of_many: bool = False) -> str:
+def format_result(shown: CommandResult, output: str, *, is_one_of_many: bool = False) -> str:
     """Format a result for `--output`. In a series of results, each is delimited so that programs can split them."""
     if output == "table":
         return escape_controls(shown.text, is_multiline=True)

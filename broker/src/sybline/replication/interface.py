@@ -5,7 +5,7 @@ through `ReplicatedState`; `MachineState` implements it.
 """
 
 from asyncio import Future
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -226,6 +226,24 @@ class ReplicatedLog(Protocol):
 
     def shortage(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
+
+
+class PinnedSnapshot(Protocol):
+    """A member's files as of one entry, which stay on disk until `close`. In a member, this is `BackupSnapshot`."""
+
+    index: int
+    term: int
+    cluster_uid: int
+    sizes: Mapping[str, int]  # by file name
+
+    def read_file(self, name: str, offset: int, size: int) -> bytes:
+        """Return a range of a file, or raise OSError. Any thread may call this; check `why_lost` afterwards."""
+
+    def why_lost(self) -> str:
+        """Return why the snapshot must be closed, or "" if it may still be read."""
+
+    def close(self) -> None:
+        """Release the files."""
 
 
 class ReplicatedState(Protocol):

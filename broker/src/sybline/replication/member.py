@@ -15,6 +15,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.errors import REMOVED, NoLeader, Unreachable
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
+from sybline.replication.backup_source import open_backup_snapshot
 from sybline.replication.calls.machine_state import check_stored_state
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
@@ -24,6 +25,7 @@ from sybline.replication.interface import (
     MemberIdentity,
     Membership,
     NoteHook,
+    PinnedSnapshot,
     ReplicatedLog,
     ReplicationStatus,
 )
@@ -333,6 +335,10 @@ class Member(ReplicatedLog):
     def peer_port(self) -> int:
         """Return the port that peers connect to."""
         return self._working().transport.port
+
+    async def open_snapshot(self) -> PinnedSnapshot:
+        """Return a snapshot with all entries applied so far, for a backup. The caller limits the time."""
+        return await open_backup_snapshot(self._taking_part())
 
     def set_watermarks(self, marks: Marks) -> None:
         """Change the disk and memory watermarks. Call this after `start`."""

@@ -10,7 +10,7 @@ from typing import Any
 
 from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned
 from sybline.state_machine.accounts import admin as accounts
-from sybline.state_machine.accounts import login
+from sybline.state_machine.accounts import login, restore
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
@@ -78,6 +78,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.CloseSession: login.decide_close_session,
     commands.EndSessions: login.decide_end_sessions,
     commands.RenewSession: login.decide_renew_session,
+    commands.ResetAccess: restore.decide_reset_access,
     commands.RaiseVersion: cluster.decide_raise_version,
     commands.AdoptSettings: cluster.decide_adopt_settings,
     commands.ChooseSettings: cluster.decide_choose_settings,

@@ -37,6 +37,7 @@ from sybline.storage.log.segment_writer import create_segment, repair_tail
 from sybline.storage.vote import TermAndVote, VoteFile, load_vote
 
 GENERATION_PREFIX = "gen-"
+STAGING_NAME = "restoring"  # see restore.py
 NOT_EMPTY_ADVICE = "Give the member an empty directory of its own (member.data_dir)."
 
 
@@ -70,7 +71,7 @@ class DataDirectory:
             DirectoryInUse: another process has opened it.
             CorruptData: it is damaged or incomplete, or belongs to another member.
         """
-        _make_durably(files, root)
+        make_durably(files, root)
         with contextlib.ExitStack() as undo:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
@@ -192,6 +193,9 @@ class DataDirectory:
     def _reject_foreign_files(self, unfinished: str) -> None:
         """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
         expected = {"LOCK", unfinished, "lost+found"}
+        if self.files.exists(self.root / STAGING_NAME):
+            advice = "Run `sybline restore` again, or delete it to start without the backup."
+            raise CorruptData(self.root / STAGING_NAME, 0, "a restore has not finished", advice)
         for name in self.files.names(self.root):
             if name not in expected and not name.startswith(".") and not name.endswith(".tmp"):
                 raise CorruptData(self.root / name, 0, "not a member's file", NOT_EMPTY_ADVICE)
@@ -219,11 +223,18 @@ class DataDirectory:
         segment = Segment(generation / segment_name(1), header, 0, 1)
         create_segment(self.files, segment, segment_bytes).close()
         self.files.sync_directory(generation)
-        VoteFile.create(self.files, group / "VOTE", self.identity, first.cluster_uid)
-        members = msgspec.json.encode(first).decode()  # JSON, so that people can read it
-        save_fields(self.files, group / "MEMBERS", {"configuration": members})
-        _save_current(self.files, group / "CURRENT", Current(1, 1))
+        create_group_files(self.files, group, self.identity, first, Current(1, 1))
         self.files.sync_directory(self.root)
+
+
+def create_group_files(
+    files: Files, group: Path, identity: Identity, first: Configuration, current: Current, *, term: int = 0
+) -> None:
+    """Write VOTE, MEMBERS and CURRENT of a member that has never voted."""
+    VoteFile.create(files, group / "VOTE", identity, first.cluster_uid, term)
+    members = msgspec.json.encode(first).decode()  # JSON, so that people can read it
+    save_fields(files, group / "MEMBERS", {"configuration": members})
+    _save_current(files, group / "CURRENT", current)
 
 
 def is_initialised(root: Path) -> bool:
@@ -240,10 +251,10 @@ def _identify(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
     return Identity(expected.cluster_id, member)
 
 
-def _make_durably(files: Files, path: Path) -> None:
+def make_durably(files: Files, path: Path) -> None:
     """Create a directory and its parents durably."""
     if not files.exists(path):
-        _make_durably(files, path.parent)
+        make_durably(files, path.parent)
         files.make_directory(path)
         files.sync_directory(path.parent)
 

@@ -9,6 +9,7 @@ the new one.
 """
 
 import contextlib
+import errno
 import struct
 from bisect import bisect_right
 from collections.abc import Callable
@@ -111,6 +112,8 @@ class Snapshot:
         self.term = header.term
         self.snapshot_id = snapshot_id
         self.names = frozenset(name for name, _ in header.files)
+        self.sizes = dict(header.files)
+        self._directory = directory
         self._files = files
         self._closed = closed
         self._header = header.encode(owner)
@@ -138,6 +141,23 @@ class Snapshot:
             if begin < end:
                 parts.append(self._opened(path).read_at(begin - start, end - begin))
         return b"".join(parts)
+
+    @property
+    def is_open(self) -> bool:
+        """Return whether the files are still pinned. The journal closes a snapshot when it replaces them."""
+        return self._is_open
+
+    def read_file(self, name: str, offset: int, size: int) -> bytes:
+        """Return a range of one file. Any thread may call this. The result is valid if `is_open` holds afterwards.
+
+        Raises:
+            OSError: the file is unreadable or too short.
+        """
+        with contextlib.closing(self._files.open(self._directory / name)) as file:
+            data = file.read_at(offset, size)
+        if len(data) != size:
+            raise OSError(errno.EIO, "the file is cut off", name)
+        return data
 
     def _opened(self, path: Path) -> File:
         if self._file is None or self._path != path:
@@ -175,6 +195,31 @@ class Verified:
         self.state = state
 
 
+def verify_received(files: Files, path: Path, owner: FileOwner, *, index: int, term: int) -> Verified:
+    """Make the files of a snapshot durable, verify every record, and open them as a generation.
+
+    Raises:
+        CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
+    """
+    for name in files.names(path):
+        with contextlib.closing(files.open(path / name, writable=True)) as file:
+            file.sync()
+    files.sync_directory(path)
+    files.sync_directory(path.parent)
+    recovered = recover_generation(files, path, owner, last_segment=1, complete=True)
+    found = recovered.checkpoint
+    if (found.index, found.term, recovered.terms.last) != (index, term, index):
+        raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
+    for cold in recovered.cold:
+        verify_records(files, cold, cold.first_record, cold.length)
+    with contextlib.ExitStack() as undo:
+        state = load_saved(files, path, owner, index)
+        undo.callback(state.close)
+        tail = adopt_tail(files, recovered.index.tail)
+        undo.pop_all()
+    return Verified(recovered, tail, state)
+
+
 class Adopt(Protocol):
     """The journal's decision on a verified generation."""
 
@@ -208,7 +253,7 @@ class Installation:
         self._head = b""
         # The files that are not begun yet, the next one last.
         self._parts: list[tuple[Path, int]] = []
-        self._written: list[Path] = []
+        self._has_header = False
         self._file: File | None = None
         self._at = 0  # offset in the current file
         self._left = 0
@@ -228,7 +273,7 @@ class Installation:
             raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
         self.received += len(data)
         rest = data
-        if not self._written and self._file is None:
+        if not self._has_header:
             rest = self._take_header(data)
         while rest:
             rest = self._write_file_part(rest)
@@ -250,6 +295,7 @@ class Installation:
         if size + header.content_bytes != self.total_bytes:
             raise BadSnapshot("the sizes in the snapshot do not add up")
         self._plan(header)
+        self._has_header = True
         return rest
 
     def _plan(self, header: SnapshotHeader) -> None:
@@ -266,7 +312,6 @@ class Installation:
         if self._parts:
             path, self._left = self._parts.pop()
             self._file, self._at = self._files.create(path), 0
-            self._written.append(path)
 
     def _write_file_part(self, data: bytes) -> bytes:
         """Write to the current file, and return the bytes that belong to the next one."""
@@ -293,28 +338,9 @@ class Installation:
             self._file.close()
             self._file = None
         try:
-            self._verified = self._verify()
+            self._verified = verify_received(self._files, self.path, self._owner, index=self.index, term=self.term)
         except CorruptData as error:
             raise BadSnapshot(str(error)) from error
-
-    def _verify(self) -> Verified:
-        for path in self._written:
-            with contextlib.closing(self._files.open(path, writable=True)) as file:
-                file.sync()
-        self._files.sync_directory(self.path)
-        self._files.sync_directory(self.path.parent)
-        recovered = recover_generation(self._files, self.path, self._owner, last_segment=1, complete=True)
-        found = recovered.checkpoint
-        if (found.index, found.term, recovered.terms.last) != (self.index, self.term, self.index):
-            raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
-        for cold in recovered.cold:
-            verify_records(self._files, cold, cold.first_record, cold.length)
-        with contextlib.ExitStack() as undo:
-            state = load_saved(self._files, self.path, self._owner, self.index)
-            undo.callback(state.close)
-            tail = adopt_tail(self._files, recovered.index.tail)
-            undo.pop_all()
-        return Verified(recovered, tail, state)
 
     def finish(self, restore: Callable[[SavedState], None]) -> None:
         """Switch to the new generation durably, and give its state to `restore`. Verify it first if that was not done.

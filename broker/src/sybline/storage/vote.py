@@ -42,9 +42,9 @@ class VoteFile:
         self.vote = vote
 
     @staticmethod
-    def create(files: Files, path: Path, identity: Identity, cluster_uid: int = 0) -> None:
+    def create(files: Files, path: Path, identity: Identity, cluster_uid: int = 0, term: int = 0) -> None:
         """Create the file of a member that has never voted."""
-        slot = _encode(identity, 0, TermAndVote(0, None, cluster_uid)).ljust(SLOT_BYTES, b"\0")
+        slot = _encode(identity, 0, TermAndVote(term, None, cluster_uid)).ljust(SLOT_BYTES, b"\0")
         replace_file(files, path, [slot, slot])
 
     @classmethod

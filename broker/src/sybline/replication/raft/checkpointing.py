@@ -51,7 +51,12 @@ class Checkpointing:
         self.distance = distance
         self._job: CheckpointJob | None = None
         self._not_before_s = -math.inf
+        self._requested_index = 0
         self.reset()
+
+    def request(self, index: int) -> None:
+        """Ask for a checkpoint that includes an applied entry, however close the last one is."""
+        self._requested_index = max(self._requested_index, index)
 
     def reset(self) -> None:
         """Reset the progress towards the next checkpoint."""
@@ -70,6 +75,7 @@ class Checkpointing:
             index - journal.checkpoint_index < distance.entries
             and self._log_bytes < distance.log_bytes
             and self._work_s < distance.work_s
+            and self._requested_index <= journal.checkpoint_index
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return

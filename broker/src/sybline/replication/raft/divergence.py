@@ -18,7 +18,7 @@ class Diverged(FailStop):
             f"{leader}, at or before entry {index}. This happens when disks are restored from different moments. To "
             "keep the cluster's history, replace this member's disk with an empty one; messages that are only on this "
             "disk are lost. To keep this disk's history instead, stop all members and recover the cluster from this "
-            "disk alone (`sybline recover`). See docs/operations/backup.md#diverged-logs"
+            "disk alone (`sybline recover`). See docs/operations/disk-snapshots.md#diverged-logs"
         )
 
 

@@ -193,6 +193,18 @@ class PageFile:
         self._file.close()
 
 
+def change_page_file_owner(files: Files, path: Path, owner: FileOwner, info: PageFileInfo) -> PageFileInfo:
+    """Give a verified page file another owner, in place, and return its new description for the root file."""
+    header = _HEADER.pack(MAGIC, FORMAT_VERSION, owner.cluster, owner.group, info.number)
+    with contextlib.closing(files.open(path, writable=True)) as file:
+        end_at = info.total_bytes - _END.size
+        rows, _ = _END.unpack(file.read_at(end_at, _END.size))
+        checksum = crc32(file.read_at(end_at - rows * _ROW.size, rows * _ROW.size + _COUNT.size), crc32(header))
+        file.write_at(0, [header])
+        file.write_at(end_at, [_END.pack(rows, checksum)])
+    return PageFileInfo(info.number, info.total_bytes, checksum)
+
+
 SMALL_FILES_MAX: Final = 32  # files below half of the usual size
 
 

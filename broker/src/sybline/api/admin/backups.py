@@ -1,0 +1,159 @@
+"""The service sybline.v1.Backups, which streams a snapshot of this member's files (ADR-0018).
+
+Files are read and hashed in threads, one range at a time. No error of a backup stops the member.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+from typing import Final
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from sybline import limits
+from sybline.api.audit import audit_backup
+from sybline.api.call import Call
+from sybline.api.context import ApiContext
+from sybline.api.dispatch import Dispatcher
+from sybline.api.errors import CallError, Word, call_error
+from sybline.api.gate import Gate
+from sybline.api.validation import invalid
+from sybline.api.waiters import LongCalls
+from sybline.replication.interface import PinnedSnapshot
+from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.actions import Action
+from sybline.v1 import backups_pb2 as pb
+
+BACKUPS_SERVICE_NAME: Final = "sybline.v1.Backups"
+_PATH: Final = f"/{BACKUPS_SERVICE_NAME}/ReadSnapshot"
+_CHECK_S: Final = 0.25  # The interval for checking whether the snapshot must be released.
+
+
+class BackupsService(grpc.GenericRpcHandler):
+    """Serves ReadSnapshot."""
+
+    def __init__(self, parts: ApiContext, gate: Gate, dispatcher: Dispatcher, long_calls: LongCalls) -> None:
+        self._parts = parts
+        self._gate = gate
+        self._long_calls = long_calls
+        self._handler = dispatcher.stream_handler(_PATH, self._serve)
+        self._streams = 0
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+        """Return the handler of a call, or None if it is for another service."""
+        return self._handler if handler_call_details.method == _PATH and self._parts.open_snapshot else None
+
+    async def _serve(self, call: Call) -> None:
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.MANAGE_CLUSTER)
+        if ROOT not in (self._parts.machine().roles_of(call.caller.user) or ()):
+            text = "backups are only for users with the role ROOT"
+            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
+        if self._streams >= limits.BACKUPS_AT_ONCE_MAX:
+            text = "limit reached: {} backups are reading from this member"
+            raise call_error("RESOURCE_EXHAUSTED", text, self._streams, reason="LIMIT")
+        self._streams += 1
+        try:
+            with contextlib.closing(await self._open()) as snapshot:
+                audit_backup(call, snapshot.index)
+                await self._serve_while_pinned(call, snapshot)
+        finally:
+            self._streams -= 1
+
+    async def _open(self) -> PinnedSnapshot:
+        assert self._parts.open_snapshot is not None
+        opening = asyncio.ensure_future(self._parts.open_snapshot())
+        ends_s = self._parts.clock.monotonic_s() + limits.BACKUP_IDLE_S_MAX
+        try:
+            while not (await asyncio.wait({opening}, timeout=_CHECK_S))[0]:
+                self._check_running()
+                if self._parts.clock.monotonic_s() > ends_s:
+                    raise _lost("this member wrote no checkpoint in time; its disk may be full")
+        except (CallError, asyncio.CancelledError):
+            if not opening.cancel() and opening.exception() is None:
+                opening.result().close()
+            raise
+        return opening.result()
+
+    async def _serve_while_pinned(self, call: Call, snapshot: PinnedSnapshot) -> None:
+        serving = asyncio.ensure_future(self._respond(call, snapshot))
+        try:
+            while not (await asyncio.wait({serving}, timeout=_CHECK_S))[0]:
+                self._check_running()
+                _check_pinned(snapshot)
+        finally:
+            serving.cancel()
+        serving.result()
+
+    def _check_running(self) -> None:
+        if self._long_calls.has_ended:
+            raise _lost("this member stops")
+
+    async def _respond(self, call: Call, snapshot: PinnedSnapshot) -> None:
+        response = pb.ReadSnapshotResponse(snapshot=self._describe(snapshot)).SerializeToString()
+        while True:
+            try:
+                async with asyncio.timeout(limits.BACKUP_IDLE_S_MAX):
+                    await call.context.write(response)
+                    raw = await call.context.read()
+            except TimeoutError:
+                raise _lost(f"no request arrived for {limits.BACKUP_IDLE_S_MAX:g} s") from None
+            if not isinstance(raw, bytes):  # the end of the stream
+                return
+            request = _parse(raw, snapshot)
+            try:
+                response = await asyncio.to_thread(_read, snapshot, request)
+            except OSError as error:
+                _check_pinned(snapshot)
+                raise _lost(f"{request.file} cannot be read: {error.strerror}") from error
+            _check_pinned(snapshot)  # otherwise the file may have changed during the read
+
+    def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
+        machine = self._parts.machine()
+        return pb.SnapshotDescription(
+            cluster_id=self._parts.cluster_id,
+            cluster_uid=snapshot.cluster_uid,
+            member=self._parts.log.status().member,
+            index=snapshot.index,
+            term=snapshot.term,
+            state_version=machine.version,
+            pepper_checks=sorted({each.password.pepper_check for each in machine.credentials()}),
+            files=[pb.SnapshotFile(name=name, bytes=size) for name, size in snapshot.sizes.items()],
+        )
+
+
+def _parse(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
+    try:
+        request = pb.ReadSnapshotRequest.FromString(raw)
+    except DecodeError as error:
+        raise invalid("request", "request is malformed") from error
+    size = snapshot.sizes.get(request.file)
+    if size is None:
+        raise invalid("file", "the snapshot has no file {}", request.file)
+    longest = limits.BACKUP_CHUNK_BYTES if request.checksum_only else limits.BACKUP_READ_BYTES
+    if request.length > longest:
+        raise invalid("length", "length is {}, the limit is {}", request.length, longest)
+    if request.offset + request.length > size:
+        raise invalid("offset", "the range ends after the file, which has {} bytes", size)
+    return request
+
+
+def _read(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) -> bytes:
+    """Return the encoded response. This runs in a thread."""
+    if not request.checksum_only:
+        data = snapshot.read_file(request.file, request.offset, request.length)
+        return pb.ReadSnapshotResponse(data=data).SerializeToString()
+    digest, end = hashlib.sha256(), request.offset + request.length
+    for offset in range(request.offset, end, limits.BACKUP_READ_BYTES):
+        digest.update(snapshot.read_file(request.file, offset, min(limits.BACKUP_READ_BYTES, end - offset)))
+    return pb.ReadSnapshotResponse(sha256=digest.digest()).SerializeToString()
+
+
+def _check_pinned(snapshot: PinnedSnapshot) -> None:
+    if reason := snapshot.why_lost():
+        raise _lost(reason)
+
+
+def _lost(reason: str) -> CallError:
+    return call_error("ABORTED", "the snapshot was released: {}", Word(reason), reason="SNAPSHOT_LOST")

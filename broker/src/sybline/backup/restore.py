@@ -1,0 +1,155 @@
+"""Restores a backup into an empty data directory, whose member is the only voter of a new cluster."""
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from sybline import limits
+from sybline.auth.first_admin import load_or_create_password_file
+from sybline.auth.passwords import PasswordHasher
+from sybline.backup.manifest import Manifest
+from sybline.backup.repository import Progress, Repository, map_ahead
+from sybline.backup.store import BackupError
+from sybline.config.loader import Loaded
+from sybline.config.member_settings import journal_options, member_settings
+from sybline.errors import FailStop
+from sybline.membership.configuration import (
+    Configuration,
+    MemberInfo,
+    decode_configuration,
+    encode_configuration,
+    first_configuration,
+)
+from sybline.replication.calls.codec import encode_request
+from sybline.replication.calls.machine_state import check_stored_state
+from sybline.replication.raft.member_changes import draw_cluster_uid
+from sybline.state_machine import versions
+from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess
+from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
+from sybline.storage.files import RealFiles, replace_file
+from sybline.storage.identity import Identity, draw_member
+from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal
+from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, staging
+
+RECORD_NAME: Final = "group-0/RESTORED"  # Says which backup a data directory began with.
+_HASHING_S: Final = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Restoration:
+    """A restore for the member that the settings describe."""
+
+    loaded: Loaded
+    voters: int  # The new cluster accepts publishes once it has this many.
+
+    def earlier_result(self) -> dict[str, Any] | None:
+        """Return the result of the restore that has filled the data directory, or None if none has."""
+        directory = self.loaded.settings.member.data_dir
+        if not ((directory / "IDENTITY").exists() and (directory / RECORD_NAME).exists()):
+            return None
+        return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=dict[str, Any])
+
+    def run(self, repository: Repository, manifest: Manifest | None, progress: Progress) -> dict[str, Any]:
+        """Restore a backup, or create an empty cluster for None, and return the result.
+
+        Raises:
+            BackupError: nothing was restored.
+        """
+        settings, files = self.loaded.settings, RealFiles()
+        identity = Identity(settings.member.cluster_id, settings.member.id or draw_member(files))
+        own = member_settings(settings, None, earlier_secrets=())
+        alone = first_configuration(
+            [MemberInfo(identity.member, own.name, own.address, voter=True)],
+            draw_cluster_uid(secrets.SystemRandom()),
+            voters_awaited=self.voters,
+        )
+        result = {
+            "backup": manifest.summary() if manifest else None,
+            "cluster_id": identity.cluster_id,
+            "cluster_uid": f"{alone.cluster_uid:016x}",
+            "member": identity.member,
+        }
+        try:
+            commands = self._first_commands(manifest) if manifest else ()
+            with staging(files, settings.member.data_dir) as staged:
+                if manifest is None:
+                    self._open(staged, identity, alone).close()
+                else:
+                    _download(repository, manifest, staged, progress)
+                    source = Identity(manifest.cluster_id, manifest.member).file_owner
+                    staged.assemble(source, identity, index=manifest.index, term=manifest.term)
+                    with contextlib.closing(self._open(staged, identity, alone)) as journal:
+                        _begin_cluster(journal, alone, commands)
+                replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
+                staged.commit()
+        except CorruptData as error:
+            raise BackupError(f"the backup is damaged: {error.path.name}: {error.reason}") from error
+        except (BadSnapshot, DirectoryInUse, DirectoryNotEmpty, FailStop, OSError) as error:
+            raise BackupError(str(error)) from error
+        return result
+
+    def _open(self, staged: StagedRestore, identity: Identity, first: Configuration) -> Journal:
+        return Journal.open(
+            staged.root,
+            cluster_id=identity.cluster_id,
+            member=identity.member,
+            first=first,
+            check_state=check_stored_state,
+            options=journal_options(self.loaded.settings),
+        )
+
+    def _first_commands(self, manifest: Manifest) -> Sequence[AnyCommand]:
+        """Check that this member can use the backup, and return the commands that the new cluster begins with.
+
+        They go through the log, because members that join may replay it from its first entry.
+        """
+        if manifest.state_version > versions.KNOWN:
+            raise BackupError(f"backup {manifest.id}: {versions.too_old(manifest.state_version)}")
+        settings = self.loaded.settings
+        hasher = PasswordHasher(
+            pepper=settings.passwords.pepper.get_secret_value().encode(),
+            earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
+        )
+        with contextlib.closing(hasher):
+            if not {each.hex() for each in hasher.pepper_checks}.issuperset(manifest.pepper_checks):
+                needs = "the pepper of its cluster" if any(manifest.pepper_checks) else "no pepper"
+                raise BackupError(f"wrong pepper (passwords.pepper): backup {manifest.id} needs {needs}")
+            admin = settings.admin
+            password = admin.password.get_secret_value()
+            if admin.generate_password and admin.password_file is not None:
+                password = load_or_create_password_file(admin.password_file)
+            hashed = asyncio.run(hasher.hash(password, deadline_s=_HASHING_S)) if password else None
+        return RaiseVersion(versions.KNOWN), ResetAccess(admin.username, hashed)
+
+
+def _download(repository: Repository, manifest: Manifest, staged: StagedRestore, progress: Progress) -> None:
+    files, done, total = RealFiles(), 0, manifest.total_bytes
+    needed, free = total + limits.RESTORE_HEADROOM_BYTES, files.free_bytes(staged.root)
+    if free < needed:
+        raise BackupError(f"{staged.root.parent} has {free:,} bytes free, and backup {manifest.id} needs {needed:,}")
+    chunks = map_ahead(partial(repository.read_chunk, manifest.cluster_uid), (each for each, _ in manifest.chunks()))
+    for backed_up in manifest.files:
+        with contextlib.closing(files.create(staged.path_of(backed_up.name))) as file:
+            for _ in backed_up.chunks:
+                data = next(chunks)
+                file.write_at(file.size(), [data])
+                done += len(data)
+                progress(done, total)
+            file.sync()  # Unwritten pages count against the memory limit of a container.
+
+
+def _begin_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
+    """Append the entries that make the journal's member the only voter of a new cluster."""
+    journal.begin_another_cluster(alone.cluster_uid)
+    version = decode_configuration(journal.checkpoint_configuration).version + 1
+    payloads = [(CONFIGURATION, encode_configuration(msgspec.structs.replace(alone, version=version)))]
+    payloads += [(COMMAND, encode_request(0, 0, 0, command)) for command in commands]
+    first, term = journal.last + 1, journal.current_term
+    journal.append([Entry(index, term, kind, payload) for index, (kind, payload) in enumerate(payloads, first)])
+    journal.sync()

@@ -1,0 +1,102 @@
+"""The object store that holds backups: its protocol, and its implementation on a directory."""
+
+import contextlib
+import os
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from sybline.storage.data_directory import make_durably
+from sybline.storage.files import RealFiles
+
+
+class BackupError(Exception):
+    """A backup, a verification or a restore failed. The text is one line for the user."""
+
+
+class MissingObject(BackupError):
+    """The store has no object with this key."""
+
+
+class ObjectInfo(NamedTuple):
+    """An object in a listing."""
+
+    size: int
+    modified_s: float  # by the store's clock
+
+
+class ObjectStore(Protocol):
+    """Objects by key. Any thread may call the methods, which raise BackupError."""
+
+    location: str  # for messages
+
+    def put(self, key: str, data: bytes) -> None:
+        """Store an object atomically and durably."""
+
+    def get(self, key: str, bytes_max: int) -> bytes:
+        """Return an object, cut off after `bytes_max` bytes, or raise MissingObject."""
+
+    def delete(self, key: str) -> None:
+        """Delete an object if it exists."""
+
+    def list_objects(self, folder: str) -> dict[str, ObjectInfo]:
+        """Return all objects below a folder, by key."""
+
+
+class DirectoryStore(ObjectStore):
+    """A directory, in which a key is a relative path."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._files = RealFiles()
+        self.location = str(root)
+
+    def put(self, key: str, data: bytes) -> None:
+        path = self._root / key
+        temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")  # two backups may store the same key
+        with self._reporting("write", key):
+            make_durably(self._files, path.parent)
+            try:
+                with contextlib.closing(self._files.create(temporary)) as file:
+                    file.write_at(0, [data])
+                    file.sync()
+                temporary.rename(path)
+            finally:
+                temporary.unlink(missing_ok=True)
+            self._files.sync_directory(path.parent)
+
+    def get(self, key: str, bytes_max: int) -> bytes:
+        with self._reporting("read", key):
+            try:
+                with contextlib.closing(self._files.open(self._root / key)) as file:
+                    return file.read_at(0, min(bytes_max, file.size()))
+            except FileNotFoundError:
+                raise MissingObject(f"{self._root / key} is missing") from None
+
+    def delete(self, key: str) -> None:
+        with self._reporting("delete", key):
+            (self._root / key).unlink(missing_ok=True)
+
+    def list_objects(self, folder: str) -> dict[str, ObjectInfo]:
+        if not self._root.is_dir():
+            raise BackupError(f"{self._root} is not a directory")
+        with self._reporting("list", folder):
+            return dict(self._walk(folder))
+
+    def _walk(self, folder: str) -> Iterator[tuple[str, ObjectInfo]]:
+        with contextlib.suppress(FileNotFoundError), os.scandir(self._root / folder) as entries:
+            for entry in entries:
+                if entry.is_dir():
+                    yield from self._walk(f"{folder}/{entry.name}")
+                    continue
+                with contextlib.suppress(FileNotFoundError):  # another backup has just renamed or deleted it
+                    found = entry.stat()
+                    yield f"{folder}/{entry.name}", ObjectInfo(found.st_size, found.st_mtime)
+
+    @contextlib.contextmanager
+    def _reporting(self, verb: str, key: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise BackupError(f"cannot {verb} {self._root / key}: {error.strerror}") from error

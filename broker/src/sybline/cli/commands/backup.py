@@ -1,0 +1,155 @@
+"""`sybline backup …` and `sybline restore`: the parsers."""
+
+import argparse
+import re
+from importlib import import_module
+from typing import Any, Final
+
+from sybline import limits
+from sybline.cli.arguments import add_command, add_settings_arguments, parse_text, seconds, whole_number
+from sybline.cli.connection import add_connection_arguments
+from sybline.cli.output import add_output_arguments
+from sybline.util.text import trim_path
+
+_S3_URL: Final = re.compile(r"s3://[A-Za-z0-9][\w.-]{1,254}(/.*)?")
+_ENDPOINT: Final = re.compile(r"https?://[^\s/@]+(/\S*)?")
+_S3: Final = """
+S3 credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or wherever else the AWS SDK finds them.
+The guide is docs/operations/backup.md.
+"""
+_BACKUP_EXAMPLES: Final = """\
+examples:
+  sybline backup --to /backups/orders --keep 14
+  sybline backup --to s3://backups/orders --server a:2221 --server b:2221 --server c:2221
+  sybline backup list --from s3://backups/orders
+  sybline backup verify --from s3://backups/orders --backup all
+"""
+_RESTORE_EXAMPLES: Final = """\
+examples:
+  sybline restore --from /backups/orders --config member-1.yaml --voters 3
+  sybline restore --from s3://backups/orders --config member-1.yaml --set member.cluster_id=staging
+
+It reads the settings as `sybline serve` does, and fills member.data_dir, which must be empty. Then start this member,
+and add the others with `sybline members add`.
+"""
+
+
+def add_to(commands: Any) -> None:
+    """Register the commands."""
+    _add_backup(commands)
+    _add_restore(commands)
+
+
+def _add_backup(commands: Any) -> None:
+    parser = add_command(
+        commands,
+        "backup",
+        "back up a running cluster; list and verify backups",
+        description="Take a consistent, incremental backup while the cluster serves. The user needs the role ROOT.",
+        examples=_BACKUP_EXAMPLES + _S3,
+    )
+    _add_store(parser, "--to", "take")
+    parser.add_argument(
+        "--keep", type=whole_number(1), metavar="N", help="then delete all but this cluster's newest N backups"
+    )
+    parser.add_argument(
+        "--rate",
+        type=whole_number(1, 100_000),
+        default=limits.BACKUP_MIB_PER_S_DEFAULT,
+        metavar="MIB",
+        help="transfer at most this many MiB per second (default: %(default)s)",
+    )
+    parser.add_argument("--full", action="store_true", help="upload every chunk again, which repairs damaged ones")
+    parser.add_argument(
+        "--timeout", type=seconds, default=30.0, metavar="S", help="seconds to wait for a login (default: %(default)g)"
+    )
+    parser.add_argument(
+        "--server-name", metavar="NAME", help="name to expect in the members' certificates (default: each host)"
+    )
+    _add_result_file(parser)
+    add_connection_arguments(parser, has_several_servers=True)
+    parser.set_defaults(usage_error=parser.error)
+    actions = parser.add_subparsers(title="commands", metavar="[COMMAND]")
+    _add_store(add_command(actions, "list", "list the backups in a store", examples=_S3), "--from", "list")
+    verify = add_command(actions, "verify", "read a backup and verify its checksums", examples=_S3)
+    _add_store(verify, "--from", "verify")
+    _add_choice(verify, "id of the backup, `latest` or `all`")
+
+
+def _add_restore(commands: Any) -> None:
+    parser = add_command(
+        commands,
+        "restore",
+        "create a new cluster from a backup",
+        description="Restore a backup as the first member of a new cluster, under the same or another cluster id.",
+        examples=_RESTORE_EXAMPLES + _S3,
+    )
+    _add_store(parser, "--from", "restore")
+    _add_choice(parser, "id of the backup, or `latest`")
+    parser.add_argument(
+        "--voters",
+        type=whole_number(1, limits.MEMBERS_MAX),
+        default=1,
+        metavar="N",
+        help="reject publishes until the new cluster has N voters (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--if-none",
+        choices=("fail", "empty"),
+        default="fail",
+        help="if the store has no backup at all, fail or create an empty cluster (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--skip-if-restored", action="store_true", help="succeed if an earlier restore has filled the directory"
+    )
+    _add_result_file(parser)
+    add_settings_arguments(parser)
+
+
+def _add_store(parser: Any, flag: str, action: str) -> None:
+    parser.add_argument(
+        flag,
+        dest="location",
+        type=_parse_location,
+        required=action != "take",  # argparse would demand it of the subcommands too
+        metavar="URL",
+        help="s3://BUCKET/PREFIX, or a directory",
+    )
+    parser.add_argument(
+        "--endpoint", type=_parse_endpoint, metavar="URL", help="S3 server (default: $AWS_ENDPOINT_URL, or Amazon's)"
+    )
+    add_output_arguments(parser, may_watch=False)
+    parser.set_defaults(run=_run, action=action, result_file=None)
+
+
+def _add_choice(parser: Any, text: str) -> None:
+    parser.add_argument("--backup", default="latest", metavar="ID", help=f"{text} (default: %(default)s)")
+    parser.add_argument(
+        "--source-cluster", default=None, metavar="ID", help="cluster id, if the store has backups of several clusters"
+    )
+
+
+def _add_result_file(parser: Any) -> None:
+    parser.add_argument(
+        "--result-file", type=trim_path, metavar="FILE", help="also write the result or the error to this file, as JSON"
+    )
+
+
+def _parse_location(text: str) -> str:
+    location = parse_text(text)
+    if re.match(r"(?i)s3:|\w+://", location) and not _S3_URL.fullmatch(location):
+        raise argparse.ArgumentTypeError("must be s3://BUCKET/PREFIX or the path of a directory")
+    return location
+
+
+def _parse_endpoint(text: str) -> str:
+    if not _ENDPOINT.fullmatch(endpoint := parse_text(text)):
+        raise argparse.ArgumentTypeError("must be https://HOST[:PORT] or http://HOST[:PORT]")
+    return endpoint
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    if arguments.location is None:
+        arguments.usage_error("the following arguments are required: --to")
+    status: int = import_module("sybline.cli.commands.backup_commands").run(arguments)
+    return status

@@ -1,0 +1,46 @@
+"""Opens snapshots of this member's files for online backups (ADR-0018)."""
+
+import asyncio
+from typing import Final
+
+from sybline.replication.engine import Engine
+from sybline.replication.interface import PinnedSnapshot
+from sybline.replication.pressure import Resource
+from sybline.storage.snapshot import Snapshot
+
+_POLL_S: Final = 0.05
+
+
+class BackupSnapshot(PinnedSnapshot):
+    """A snapshot that a backup reads."""
+
+    def __init__(self, engine: Engine, snapshot: Snapshot) -> None:
+        self._engine = engine
+        self._snapshot = snapshot
+        self.index, self.term, self.sizes = snapshot.index, snapshot.term, snapshot.sizes
+        self.cluster_uid = engine.journal.cluster_uid
+
+    def read_file(self, name: str, offset: int, size: int) -> bytes:
+        return self._snapshot.read_file(name, offset, size)
+
+    def why_lost(self) -> str:
+        if not self._snapshot.is_open:
+            return "this member has replaced its files with the leader's snapshot"
+        # Until the next checkpoint the member needs these files itself, so a cluster with a disk alarm can be saved.
+        holds_space = self._engine.journal.checkpoint_index > self.index
+        if holds_space and Resource.DISK.value in self._engine.resources.use.short_of:
+            return "this member is low on disk space, and needs the space of the snapshot's files"
+        return ""
+
+    def close(self) -> None:
+        self._snapshot.close()
+
+
+async def open_backup_snapshot(engine: Engine) -> BackupSnapshot:
+    """Wait for a checkpoint with all entries applied so far, and pin its files. The caller limits the time."""
+    index = engine.node.applied_index
+    engine.node.checkpointing.request(index)
+    while engine.journal.checkpoint_index < index:
+        engine.turns.wake()
+        await asyncio.sleep(_POLL_S)
+    return BackupSnapshot(engine, engine.journal.open_snapshot())

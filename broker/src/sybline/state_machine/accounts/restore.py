@@ -1,0 +1,34 @@
+"""The first command of a cluster that was restored from a backup (ADR-0018)."""
+
+from sybline import limits
+from sybline.state_machine.accounts import login, roles
+from sybline.state_machine.commands import PasswordHash, ResetAccess
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.replies import AnyReply, Done
+from sybline.state_machine.state import State
+
+
+def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decision:
+    """Decide ResetAccess. The leases of the ended sessions are requeued without counting a failed attempt (S-5)."""
+
+    def change() -> AnyReply:
+        for user in state.accounts:
+            login.end_all(state, user.name)
+        if command.password is not None and state.accounts.is_bootstrapped:
+            _make_administrator(state, command.username, command.password, meta.index)
+        return Done()
+
+    return change
+
+
+def _make_administrator(state: State, name: str, password: PasswordHash, epoch: int) -> None:
+    accounts = state.accounts
+    user, root = accounts.user(name), accounts.role(roles.ROOT)
+    assert root is not None
+    if user is not None:
+        accounts.set_password(user, password, epoch)
+    elif len(accounts) < limits.USERS_MAX:
+        user = accounts.add_user(name, password, epoch)
+        login.end_all(state, name)  # Redis may still have sessions of a deleted user with this name.
+    if user is not None and roles.ROOT not in user.roles and len(user.roles) < limits.ROLES_PER_USER_MAX:
+        accounts.assign(user, root)

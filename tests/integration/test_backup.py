@@ -1,0 +1,259 @@
+"""Online backups of real members into a real S3 server and a directory, and restores from them, under faults."""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import re
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from sybline.v1 import mq_pb2
+from tests.support.admin_cli import members, membership
+from tests.support.backups import Store, succeeded
+from tests.support.client import Client, logged_in
+from tests.support.cluster import ADMIN, Cluster
+from tests.support.s3_server import BUCKET, S3Server
+from tests.support.small_disks import MIB, SmallDisks
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.integration
+
+PEPPER = {"SYBLINE_PASSWORDS__PEPPER": "the pepper of these tests"}
+BULK = [os.urandom(MIB // 2) for _ in range(40)]  # three chunks
+MakeCluster = Callable[..., Cluster]
+
+
+@pytest.fixture(scope="module")
+def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
+    with S3Server(tmp_path_factory.mktemp("s3")) as server:
+        yield server
+
+
+@pytest.fixture
+def store(s3: S3Server, tmp_path: Path) -> Store:
+    return Store(f"s3://{BUCKET}/{tmp_path.name}", s3.endpoint)
+
+
+@pytest.fixture(scope="module")
+def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    async def fill() -> None:
+        await cluster.start_and_wait()
+        async with await logged_in(cluster.addresses[0]) as client:
+            await client.create_queue("bulk")
+            for body in BULK:
+                await client.publish("bulk", body)
+
+    with Cluster(tmp_path_factory.mktemp("source"), settings=PEPPER) as cluster:
+        asyncio.run(fill())
+        yield cluster
+
+
+@pytest.fixture
+async def source(filled: Cluster) -> Cluster:
+    await filled.restart()
+    return filled
+
+
+class Traffic:
+    """Publishes numbered messages and acks some, through one member."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self.confirmed: set[bytes] = set()
+        self.sent: set[bytes] = set()
+        self.acked: set[bytes] = set()
+        self.ack_sent: set[bytes] = set()
+
+    async def run(self) -> None:
+        for number in itertools.count():
+            self.sent.add(body := b"order %d" % number)
+            with contextlib.suppress(grpc.aio.AioRpcError):  # its outcome is unknown
+                await self._client.publish("orders", body)
+                self.confirmed.add(body)
+                for message_id, fetched in await self._client.fetch("orders", 1) if number % 3 == 0 else ():
+                    self.ack_sent.add(fetched)
+                    await self._client.ack("orders", message_id)
+                    self.acked.add(fetched)
+
+
+@contextlib.asynccontextmanager
+async def traffic_at(address: str) -> AsyncIterator[Traffic]:
+    async with await logged_in(address) as client:
+        await client.create_queue("orders")
+        traffic = Traffic(client)
+        task = asyncio.create_task(traffic.run())
+        try:
+            await wait_for(lambda: len(traffic.acked) > 20, what="traffic")
+            yield traffic
+        finally:
+            task.cancel()
+
+
+def chunk_keys(s3: S3Server, store: Store) -> list[str]:
+    """Return the keys of all chunks, the largest first."""
+    prefix = store.location.removeprefix(f"s3://{BUCKET}/")
+    found = s3.client.list_objects_v2(Bucket=BUCKET, Prefix=f"{prefix}/chunks/").get("Contents", ())
+    return [each["Key"] for each in sorted(found, key=lambda each: -each["Size"])]
+
+
+async def test_a_backup_under_load_outlives_its_source_and_restores_under_another_name(
+    source: Cluster, store: Store, own_cluster: MakeCluster
+) -> None:
+    leader = source[await source.wait_leader()]
+    async with traffic_at(leader.address) as traffic, await logged_in(leader.address) as holder:
+        await holder.create_queue("held", retry_limit=1)
+        await holder.publish("held", b"leased during the backup")
+        assert await holder.fetch("held")
+        confirmed, acked = set(traffic.confirmed), set(traffic.acked)
+        running = await store.start_backup(source, "--rate", "4")
+        victim = int(re.search(r"member (\d+)", await running.wait_for_line("reading member"))[1])
+        assert victim != leader.id, "a follower is preferred"
+        await running.wait_for_line("%")
+        source[victim].kill()
+        ended = await running.end()
+        assert len(traffic.confirmed) > len(confirmed)
+    taken = succeeded(ended)
+    assert "trying again" in ended.err
+    assert taken["member"] != victim
+    assert taken["seconds"] > taken["uploaded_bytes"] / (4 * MIB) - 1, "the rate is limited"
+
+    password = "the password of the new cluster"
+    settings = {**PEPPER, "SYBLINE_MEMBER__CLUSTER_ID": "staging", "SYBLINE_ADMIN_PASSWORD": password}
+    restored = own_cluster(members=1, settings=settings)
+    result = succeeded(await store.restore(restored[1], "--voters", "2"))
+    assert result["cluster_uid"] != taken["cluster_uid"]
+    await restored.start_and_wait()
+    async with Client(restored[1].address) as client:
+        client.metadata = holder.metadata
+        with pytest.raises(grpc.aio.AioRpcError, match="UNAUTHENTICATED"):
+            await client.fetch("orders")
+        await client.login(ADMIN, password)
+        with pytest.raises(grpc.aio.AioRpcError, match="2 voting members"):
+            await client.publish("orders", b"too early")
+    (password_file := restored.directory / "password").write_text(password)
+    joiner = restored.add_joiner()
+    joiner.start()
+    await members(restored[1].address, "add", joiner.peer_address, "--password-file", str(password_file))
+    await restored.wait_serving()
+    async with Client(joiner.address) as client:
+        await client.login(ADMIN, password)
+        orders = await client.drain("orders")
+        assert await client.drain("held") == [b"leased during the backup"]
+        assert await client.drain("bulk") == BULK
+        await client.publish("orders", b"a new one")
+    print(f"{len(confirmed)} confirmed and {len(acked)} acked before the backup, {len(orders)} restored")
+    assert len(orders) == len(set(orders))
+    assert confirmed - traffic.ack_sent <= set(orders) <= traffic.sent - acked
+
+
+async def test_a_killed_backup_leaves_earlier_ones_whole_and_the_next_one_reuses_its_chunks(
+    source: Cluster, store: Store, s3: S3Server
+) -> None:
+    def has_whole_chunk() -> bool:
+        keys = chunk_keys(s3, store)
+        return bool(keys) and s3.client.head_object(Bucket=BUCKET, Key=keys[0])["ContentLength"] == 8 * MIB
+
+    running = await store.start_backup(source, "--rate", "4")
+    await wait_for(has_whole_chunk, what="an uploaded chunk", deadline_s=60)
+    await running.kill()
+    assert await store.ids() == []
+    first = await store.backup(source)
+    assert first["uploaded_bytes"] < first["bytes"] - 7 * MIB
+
+    for _ in range(2):  # a member serves only two backups at a time, so it must release those of killed ones
+        running = await store.start_backup(source, "--rate", "1", "--full", "--keep", "1")
+        await running.wait_for_line("reading member")
+        await running.kill()
+    assert await store.ids() == [first["id"]]
+    succeeded(await store.verify())
+    second = await store.backup(source, "--keep", "1")
+    assert (second["member"], second["expired"]) == (first["member"], 1)
+    assert second["uploaded_bytes"] < 8 * MIB
+    assert await store.ids() == [second["id"]]
+    succeeded(await store.verify())
+
+
+async def test_a_damaged_object_is_named_never_restored_and_repaired_by_a_full_backup(
+    source: Cluster, store: Store, s3: S3Server, own_cluster: MakeCluster
+) -> None:
+    first = await store.backup(source)
+    key = chunk_keys(s3, store)[0]
+    data = bytearray(s3.client.get_object(Bucket=BUCKET, Key=key)["Body"].read())
+    data[len(data) // 2] ^= 1
+    s3.client.put_object(Bucket=BUCKET, Key=key, Body=bytes(data))
+    verified = await store.verify("latest")
+    assert (verified.status, verified.json[0]["problems"]) == (1, [f"s3://{BUCKET}/{key} fails its checksum"])
+
+    restored = own_cluster(members=1, settings=PEPPER)
+    failed = await store.restore(restored[1])
+    assert failed.status == 1
+    assert f"{key} fails its checksum" in failed.err
+    restored[1].start()
+    assert await asyncio.to_thread(restored[1].wait_stopped) == 1, "it must not start empty"
+    assert "a restore has not finished" in restored[1].log_text()
+
+    await store.backup(source, "--full")
+    result = succeeded(await store.restore(restored[1], "--backup", first["id"]))
+    assert succeeded(await store.restore(restored[1], "--skip-if-restored")) == result
+    again = await store.restore(restored[1])
+    assert (again.status, "is not empty" in again.err) == (1, True)
+    await restored.start_and_wait()
+    assert len((await membership(restored[1].address)).members) == 1
+    async with await logged_in(restored[1].address) as client:
+        assert await client.drain("bulk") == BULK
+
+
+async def test_a_wrong_pepper_is_rejected_before_the_download(
+    source: Cluster, store: Store, own_cluster: MakeCluster
+) -> None:
+    await store.backup(source)
+    member = own_cluster(members=1)[1]
+    for pepper in ({}, {"SYBLINE_PASSWORDS__PEPPER": "another pepper than before"}):
+        ended = await store.restore(member, **pepper)
+        assert (ended.status, "wrong pepper" in ended.err) == (1, True), ended.err
+    assert not member.data_dir.exists()
+
+
+@pytest.mark.parametrize("kind", ["s3", "directory"])
+async def test_a_full_store_fails_the_backup_and_harms_nothing(source: Cluster, tmp_path: Path, kind: str) -> None:
+    with SmallDisks(tmp_path, 1, disk_bytes=48 * MIB) as disks, contextlib.ExitStack() as stack:
+        store = Store(str(disks.data_dir(1)))
+        if kind == "s3":
+            disks.data_dir(1).mkdir()
+            server = stack.enter_context(S3Server(tmp_path / "s3", data=disks.data_dir(1)))
+            store = Store(f"s3://{BUCKET}/orders", server.endpoint)
+        first = await store.backup(source)
+        disks.fill(1)
+        ended = await (await store.start_backup(source, "--full", "--keep", "1")).end()
+        assert (ended.status, "cannot write" in ended.err, "Traceback" in ended.err) == (1, True, False), ended.err
+        assert await store.ids() == [first["id"]]
+        succeeded(await store.verify())
+    assert all(member.is_running for member in source.members.values())
+
+
+async def test_an_empty_store_restores_an_empty_cluster_only_on_request(store: Store, own_cluster: MakeCluster) -> None:
+    restored = own_cluster(members=1)
+    assert "there is no backup" in (await store.restore(restored[1])).err
+    mistyped = await Store("s3://no-such-bucket", store.endpoint).restore(restored[1], "--if-none", "empty")
+    assert (mistyped.status, "NoSuchBucket" in mistyped.err) == (1, True), mistyped.err
+    assert succeeded(await store.restore(restored[1], "--if-none", "empty"))["backup"] is None
+    await restored.start_and_wait()
+    async with await logged_in(restored[1].address) as client:
+        await client.create_queue("orders")
+
+
+async def test_wrong_keys_and_a_user_without_root_get_a_clear_error(source: Cluster, store: Store) -> None:
+    ended = await (await store.start_backup(source, AWS_SECRET_ACCESS_KEY="wrong")).end()
+    assert (ended.status, "SignatureDoesNotMatch" in ended.err) == (1, True), ended.err
+    async with await logged_in(source.addresses[0]) as client:
+        await client.call("CreateUser", mq_pb2.UserCreds(username="operator", password="a long password"))
+        role = '{"role": "cluster", "actions": {"ManageCluster": "allow"}}'
+        await client.call("CreateRole", mq_pb2.CreateRoleRequest(role=role))
+        await client.call("AssignRole", mq_pb2.AssignRoleRequest(username="operator", role="cluster"))
+    ended = await (await store.start_backup(source, "--user", "operator", SYB_PASSWORD="a long password")).end()
+    assert (ended.status, "role ROOT" in ended.err) == (1, True), ended.err
+    assert await store.ids() == []
