@@ -15,6 +15,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Ack,
     AdoptSettings,
+    AnnounceConsumers,
     AnyCommand,
     ApplyUser,
     AssignRole,
@@ -227,7 +228,8 @@ class CommandLog:
             return self._checkout()
         rng, commands = self._rng, []
         if rng.random() < 0.15:
-            return RenewAll(PROCESS, rng.choice((b"", b"1")), b"9", LEASE_MS)
+            renew = RenewAll(PROCESS, rng.choice((b"", b"1")), b"9", LEASE_MS)
+            return rng.choice((renew, renew, AnnounceConsumers(PROCESS, rng.choice(QUEUES), 2)))
         for _ in range(rng.randint(2, 6)):
             login, queue = self._caller(), rng.choice("ab")
             holder = Caller(login.user, b"%d%-7s" % (rng.randint(0, 2), login.user.encode()) + PROCESS)

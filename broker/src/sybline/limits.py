@@ -103,6 +103,7 @@ AVOID_NACKER_MS: Final = 10_000  # A nacked message prefers another consumer for
 # With more requeued messages in a queue, a nacked message may go straight back to the same consumer, because every poll
 # has to skip all withheld messages.
 RETURNED_AVOIDING_MAX: Final = 10_000
+ANNOUNCEMENT_MS: Final = 60_000  # Members count each other's waiting consumers for this long (T-8).
 POLL_MEMORY_MS: Final = 10_000  # A consumer counts as polling for this long after its last fetch (N-6).
 POLL_REPORT_MS: Final = 1_000  # A member reports a polling consumer to the leader at this interval.
 POLL_REPORTS_MAX: Final = 100_000  # The most (queue, session) pairs whose last report a member remembers.

@@ -10,6 +10,7 @@ from sybline import limits
 from sybline.api.server import _connection_age
 from sybline.api.streams import consume as consume_stream
 from sybline.delivery import consumers
+from sybline.delivery.multiplexer import Multiplexer
 from sybline.state_machine.commands import AnyCommand, Checkout, Enqueue, EnqueueRun
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
@@ -471,3 +472,34 @@ async def test_a_keepalive_gets_a_response_and_an_empty_request_does_not(client:
         await consume.write(pb.ConsumeRequest())  # released clients send these, and expect no response
         await consume.write(pb.ConsumeRequest(done=pb.MessageRanges(ids=ids)))
         assert await consume.read() == pb.ConsumeResponse(answered=5)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_held"), [({"credit": 1}, True), ({}, False), ({"credit": 1, "awaits_answer": True}, False)]
+)
+async def test_a_busy_member_confirms_an_ack_with_the_next_delivery_unless_the_client_waits(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, fields: dict[str, int], is_held: bool
+) -> None:
+    monkeypatch.setattr(Multiplexer, "is_busy", True)
+    monkeypatch.setattr(consume_stream, "ANSWER_DELAY_S", READ_S)
+    await client.publish("q", b"1")
+    async with stream(client, "Consume") as consume:
+        await consume.write(pb.ConsumeRequest(queue="q", credit=2))
+        ids, _ = await receive(consume, 1)
+        await consume.write(pb.ConsumeRequest(done=pb.MessageRanges(ids=ids), **fields))
+        await wait_for(lambda: not api.log.machine.queue("q").leased, what="the ack is committed")
+        await client.publish("q", b"2")
+        response = await consume.read()
+        assert (response.answered, bool(response.ids)) == (2, is_held)
+
+
+async def test_a_busy_member_confirms_an_ack_although_no_delivery_follows(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Multiplexer, "is_busy", True)
+    await client.publish("q", b"1")
+    async with stream(client, "Consume") as consume:
+        await consume.write(pb.ConsumeRequest(queue="q", credit=1))
+        ids, _ = await receive(consume, 1)
+        await consume.write(pb.ConsumeRequest(done=pb.MessageRanges(ids=ids), credit=1))
+        assert (await consume.read()).answered == 2

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.auth.tokens import CONSUMER_BYTES, hash_token, new_consumer, new_token
+from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome, forward
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
@@ -21,7 +21,6 @@ from sybline.state_machine.replies import Rejected
 
 RENEW_S: Final = 4.0
 RENEWED_RANGES_MAX: Final = 5_000  # Per command, because applying it cannot be interrupted.
-_PROCESS_BYTES: Final = CONSUMER_BYTES // 2
 
 
 class Consumers:
@@ -34,7 +33,7 @@ class Consumers:
         self._log = log
         self._machine = machine
         self._clock = clock
-        self._process = new_consumer()[:_PROCESS_BYTES]
+        self._process = multiplexer.scheduler.process
         self._open: dict[bytes, Consumer] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
@@ -45,7 +44,7 @@ class Consumers:
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
-        holder = Caller(login.user, new_consumer()[_PROCESS_BYTES:] + self._process)
+        holder = Caller(login.user, new_consumer()[len(self._process) :] + self._process)
         has_session = self._machine().version < Checkout.fields_since["login"]
         if not has_session:
             # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
@@ -55,7 +54,7 @@ class Consumers:
         identity = ConsumerIdentity(queue, login, holder, has_session)
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
         self._open[holder.consumer] = consumer
-        self._multiplexer.consumers = len(self._open)
+        self._multiplexer.scheduler.count_consumer(queue, 1)
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
         return consumer
@@ -78,7 +77,7 @@ class Consumers:
     def close(self, consumer: Consumer, on_closed: OnOutcome, *, is_broken: bool) -> None:
         """End a consumer and requeue its messages. With `is_broken`, they are treated like expired leases (N-5)."""
         del self._open[consumer.holder.consumer]
-        self._multiplexer.consumers = len(self._open)
+        self._multiplexer.scheduler.count_consumer(consumer.queue, -1)
         consumer.close(on_closed, is_broken=is_broken)
 
     def _renew(self) -> None:

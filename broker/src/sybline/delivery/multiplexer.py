@@ -48,21 +48,16 @@ class Multiplexer:
         self._clock = clock
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
-        self.scheduler = LeaseScheduler(machine, clock, self.request_flush)
+        self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
         self._queues_of: dict[str, tuple[str, ...]] = {}  # The routing keys that were published to since the flush.
         self._deferred: list[Callable[[], None]] = []
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
         self._is_flushing = False
-        self.consumers = 0  # The number of open consumers, with or without credit.
         self._submitted = 0  # Commands of consumers since `_counted_since_s`.
         self._counted_since_s = self._busy_until_s = 0.0
         log.add_command_source(self)
-        log.on_applied(self.scheduler.scan, is_awaited=self._awaits_messages)
-
-    def _awaits_messages(self) -> bool:
-        """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
-        return self.consumers > 0 or self.scheduler.has_takers
+        log.on_applied(self.scheduler.scan, is_awaited=self.scheduler.has_consumers)
 
     # --- for adapters ---
     @property
@@ -165,7 +160,7 @@ class Multiplexer:
         deferred, self._deferred = self._deferred, []
         for submit in deferred:
             submit()
-        self.scheduler.distribute(self.submit)
+        self.scheduler.distribute()
         self._is_flushing = False
         self._queues_of.clear()
         version = self._machine().version

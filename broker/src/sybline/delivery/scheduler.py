@@ -12,11 +12,21 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, Protocol
 
+from sybline.auth.tokens import CONSUMER_BYTES, new_consumer
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
-from sybline.state_machine.commands import AnyCommand, Checkout, ConsumerBatch, Enqueue, EnqueueBatch
+from sybline.delivery.fair_share import YIELD_S, FairShare
+from sybline.state_machine.commands import (
+    AnnounceConsumers,
+    AnyCommand,
+    Checkout,
+    ConsumerBatch,
+    ConsumerCommand,
+    Enqueue,
+    EnqueueBatch,
+)
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.replies import CheckedOut, Reason, Rejected
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
@@ -36,32 +46,44 @@ class Taker(Protocol):
 
 
 class _Demand:
-    """The consumers that wait for one queue."""
+    """This member's consumers of one queue."""
 
-    __slots__ = ("claimed", "queue", "takers")
+    __slots__ = ("claimed", "consumers", "fair_share", "in_flight", "is_yielding", "queue", "takers")
 
-    def __init__(self, queue: str) -> None:
+    def __init__(self, queue: str, fair_share: FairShare) -> None:
         self.queue = queue
+        self.fair_share = fair_share
+        self.consumers = 0  # The open consumers, whether or not they wait. Long polls are only takers.
         self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
-        self.claimed = 0  # Ready messages that Checkouts in flight have asked for.
+        self.in_flight = 0  # Checkouts without an outcome.
+        self.claimed = 0  # Ready messages that they have asked for.
+        self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
 
 
 class LeaseScheduler:
     """Shares the messages of each queue among the waiting consumers, round-robin."""
 
-    def __init__(self, machine: Callable[[], StateMachine], clock: Clock, request_flush: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        machine: Callable[[], StateMachine],
+        clock: Clock,
+        request_flush: Callable[[], None],
+        submit: Callable[[ConsumerCommand, OnOutcome], None],
+    ) -> None:
+        """`request_flush` and `submit` are those of the multiplexer."""
         self._machine = machine
         self._clock = clock
         self._request_flush = request_flush
-        self._demands: dict[str, _Demand] = {}  # Each has takers or claims.
+        self._submit = submit
+        self.process = new_consumer()[: CONSUMER_BYTES // 2]  # Identifies this member process in the log.
+        self._demands: dict[str, _Demand] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
         self._due: dict[str, int] = {}
         self._next_scan_s = 0.0
         self._is_scan_scheduled = False
 
-    @property
-    def has_takers(self) -> bool:
-        """Return whether any consumer waits."""
+    def has_consumers(self) -> bool:
+        """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
         return bool(self._demands)
 
     def count_takers(self, queue: str) -> int:
@@ -69,11 +91,15 @@ class LeaseScheduler:
         demand = self._demands.get(queue)
         return 0 if demand is None else len(demand.takers)
 
+    def count_consumer(self, queue: str, change: int) -> None:
+        """Count a consumer that opens (1) or closes (-1)."""
+        demand = self._demand_for(queue)
+        demand.consumers += change
+        self._drop_if_idle(demand)
+
     def offer(self, queue: str, taker: Taker) -> None:
         """Ask the taker when messages are available, until it wants no more or is withdrawn."""
-        demand = self._demands.get(queue)
-        if demand is None:
-            demand = self._demands[queue] = _Demand(queue)
+        demand = self._demand_for(queue)
         demand.takers[taker] = None
         self._check(demand, self._machine())
 
@@ -84,9 +110,17 @@ class LeaseScheduler:
             demand.takers.pop(taker, None)
             self._drop_if_idle(demand)
 
+    def _demand_for(self, queue: str) -> _Demand:
+        demand = self._demands.get(queue)
+        if demand is None:
+            supply = self._machine().supply(queue)
+            fair_share = FairShare(self.process, 0 if supply is None else supply[1])
+            demand = self._demands[queue] = _Demand(queue, fair_share)
+        return demand
+
     def _drop_if_idle(self, demand: _Demand) -> None:
-        if not demand.takers and not demand.claimed:
-            del self._demands[demand.queue]
+        if not (demand.consumers or demand.takers or demand.in_flight):
+            self._demands.pop(demand.queue, None)
 
     # --- messages that are ready ---
     def scan(self) -> None:
@@ -115,10 +149,18 @@ class LeaseScheduler:
                 self._check(demand, machine)
 
     def _check(self, demand: _Demand, machine: StateMachine) -> None:
-        ready = machine.ready_messages(demand.queue)
-        if ready is None or ready > demand.claimed:
+        supply = machine.supply(demand.queue)
+        if supply is None or supply[0] > demand.claimed:
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
+        if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
+            return  # With Checkouts in flight, it is not yet known whose leases the queue has counted.
+        self._announce_if_due(demand, supply[1], machine)
+
+    def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
+        if demand.fair_share.should_announce(delivered, machine.now_ms):
+            command = AnnounceConsumers(self.process, demand.queue, max(demand.consumers, len(demand.takers)))
+            self._submit(command, lambda _outcome: None)  # If it fails, another one follows within ANNOUNCE_MS.
 
     # --- messages that are about to enter the log ---
     def expect(self, queues: Iterable[str], messages: int) -> None:
@@ -146,25 +188,43 @@ class LeaseScheduler:
             self.expect(machine.queues_of(key) or (), messages)
 
     # --- leasing ---
-    def distribute(self, submit: Callable[[Checkout, OnOutcome], None]) -> None:
+    def distribute(self) -> None:
         """Submit the Checkouts of this flush."""
         due, self._due = self._due, {}
         machine = self._machine()
         for queue, coming in due.items():
             demand = self._demands.get(queue)
-            if demand is None:
+            if demand is None or not demand.takers:
                 continue
-            ready = machine.ready_messages(queue)
-            if ready is not None:
-                self._share(demand, max(0, ready - demand.claimed), coming, submit)
-            while ready is None and demand.takers:
-                demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, queue))
-            if self._demands.get(queue) is demand:
-                self._drop_if_idle(demand)
+            supply = machine.supply(queue)
+            if supply is None:
+                while demand.takers:
+                    demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, queue))
+            else:
+                ready, delivered, announced = supply
+                ready = max(0, ready - demand.claimed)
+                consumers = max(demand.consumers, len(demand.takers))
+                allowed = demand.fair_share.allowance(ready + coming, consumers, delivered, announced, machine.now_ms)
+                self._share(demand, ready, allowed)
+                if allowed < ready + coming and demand.takers and not demand.is_yielding:
+                    demand.is_yielding = True
+                    taken = delivered + ready + coming
+                    asyncio.get_running_loop().call_later(YIELD_S, self._end_yield, demand, taken)
+            self._drop_if_idle(demand)
 
-    def _share(self, demand: _Demand, ready: int, coming: int, submit: Callable[[Checkout, OnOutcome], None]) -> None:
+    def _end_yield(self, demand: _Demand, taken: int) -> None:
+        """Lease the messages that were left to other members, unless the queue has counted them as `taken`."""
+        demand.is_yielding = False
+        machine = self._machine()
+        supply = machine.supply(demand.queue)
+        if supply is not None and supply[1] < taken:
+            demand.fair_share.stop_yielding(machine.now_ms)
+        if demand.takers:
+            self._check(demand, machine)
+
+    def _share(self, demand: _Demand, ready: int, messages: int) -> None:
         """Give each taker an equal share, and move those that get one to the end of the line."""
-        takers, messages = demand.takers, ready + coming
+        takers = demand.takers
         for waiting in range(len(takers), 0, -1):
             if messages <= 0:
                 return
@@ -176,14 +236,17 @@ class LeaseScheduler:
             ready -= claim
             messages -= checkout.amount
             demand.claimed += claim
-            submit(checkout, partial(self._on_lease, demand, claim, taker, checkout.amount))
+            demand.in_flight += 1
+            self._submit(checkout, partial(self._on_lease, demand, claim, taker, checkout.amount))
             if taker.wants_more():
                 takers[taker] = None
 
     def _on_lease(self, demand: _Demand, claim: int, taker: Taker, amount: int, outcome: Outcome) -> None:
-        if claim:
-            demand.claimed -= claim
-            if demand.takers:
-                self._check(demand, self._machine())
-            self._drop_if_idle(demand)
+        demand.in_flight -= 1
+        demand.claimed -= claim
+        if type(outcome) is CheckedOut:
+            demand.fair_share.leased += sum([each.count for each in outcome.deliveries])
+        if demand.takers and (claim or not demand.in_flight):
+            self._check(demand, self._machine())
+        self._drop_if_idle(demand)
         taker.on_lease(amount, outcome)

@@ -47,6 +47,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Checkout: login.decide_checkout,
     commands.Renew: login.decide_renew,
     commands.RenewAll: leasing.decide_renew_all,
+    commands.AnnounceConsumers: leasing.decide_announce_consumers,
     commands.Ack: acks.decide_ack,
     commands.Nack: acks.decide_nack,
     commands.Discard: acks.decide_discard,

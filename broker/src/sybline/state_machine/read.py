@@ -146,6 +146,11 @@ class StateReads:
         found = self._state.queues.get(queue)
         return None if found is None else found.ready
 
+    def supply(self, queue: str) -> tuple[int, int, Mapping[bytes, tuple[int, int]]] | None:
+        """Return a queue's ready messages, its count of leased ones and `Queue.announced`; None if it is unknown."""
+        found = self._state.queues.get(queue)
+        return None if found is None else (found.ready, found.counted.delivered, found.announced)
+
     def dead_letters(
         self, queue: str, deliveries: Sequence[Delivery]
     ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:

@@ -15,7 +15,7 @@ from sybline import limits
 from sybline.state_machine.access import authenticate, authorise, forbidden, may_consume
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Checkout, Renew, RenewAll
+from sybline.state_machine.commands import AnnounceConsumers, Caller, Checkout, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters
 from sybline.state_machine.queues.queue import Holding, Queue
@@ -190,6 +190,21 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     def change() -> AnyReply:
         for queue, holding in renewed:
             _renew(state, queue, holding, command.lease_ms)
+        return Done()
+
+    return change
+
+
+def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsumers) -> Decision:
+    """Record a member's waiting consumers, and drop outdated records."""
+    queue = state.queues.get(command.queue)
+    if queue is None:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        since_ms = state.now_ms - limits.ANNOUNCEMENT_MS
+        queue.announced = {process: each for process, each in queue.announced.items() if each[1] > since_ms}
+        queue.announced[command.process] = (command.consumers, state.now_ms)
         return Done()
 
     return change

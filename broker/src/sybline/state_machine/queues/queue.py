@@ -134,6 +134,7 @@ class Queue(Paged):
     __slots__ = (
         "_counters",
         "_pages",
+        "announced",
         "bytes",
         "config",
         "consumers",
@@ -181,6 +182,8 @@ class Queue(Paged):
         self.last_key = -1  # largest key ever given
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
+        # The consumers and the time of each member process's last `AnnounceConsumers`. It is not checkpointed either.
+        self.announced: dict[bytes, tuple[int, int]] = {}
         self._counters = QueueCounters()
         self._pages = array(PAGE_NUMBERS)  # The pages that its own page references.
 

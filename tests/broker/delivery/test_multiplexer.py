@@ -1,0 +1,227 @@
+"""What many connections bring becomes a few log entries, and each caller gets its own outcome."""
+
+import asyncio
+
+import pytest
+
+from sybline import limits
+from sybline.delivery import batcher, consumer, consumers, scheduler
+from sybline.errors import DeadlinePassed, NoLeader
+from sybline.state_machine.commands import Caller, Checkout, DeleteQueue, Enqueue, EnqueueRun, RaiseVersion
+from sybline.state_machine.replies import Enqueued, Reason, Rejected
+from tests.support.multiplexers import Scene
+from tests.support.replicas import batch
+from tests.support.waiting import wait_for
+
+
+async def until(condition, what: str) -> None:
+    await wait_for(condition, what=what, poll_s=0)
+
+
+async def renewals(count: int = 3) -> None:
+    """Return after so many renewal periods. Timers fire in order, so this holds on a slow machine too."""
+    for _ in range(count):
+        await asyncio.sleep(1.5 * consumers.RENEW_S)
+
+
+@pytest.fixture
+def quick_timers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(consumers, "RENEW_S", 0.01)
+    monkeypatch.setattr(consumer, "RETRY_S", 0.01)
+
+
+# --- batches ---
+async def test_the_publishes_leases_and_acks_of_all_queues_take_two_entries() -> None:
+    scene = Scene()
+    workers = [await scene.consume(2, queue) for queue in "qr" * 10]
+    for expected in (1, 2):
+        outcomes = await asyncio.gather(*(scene.publish(queue) for queue in "qr" * 10))
+        await until(lambda n=expected: all(len(each.received) == n for each in workers), "all have a message")
+        assert {type(each) for each in outcomes} == {Enqueued}
+        assert scene.kinds() == ["EnqueueBatch", "ConsumerBatch"]
+        for each in workers:
+            each.ack(each.received[-1:])
+    assert scene.log.machine.queue("q").counters.settled == 10
+
+
+async def test_a_rejected_publish_gets_its_own_outcome() -> None:
+    scene = Scene()
+    before, rejected, after = await asyncio.gather(scene.publish(), scene.publish("nowhere"), scene.publish())
+    assert (type(before), rejected.reason, type(after)) == (Enqueued, Reason.KEY_NOT_FOUND, Enqueued)
+    assert scene.kinds() == ["EnqueueBatch"]
+
+
+async def test_an_impatient_caller_does_not_fail_the_others() -> None:
+    scene = Scene()
+    scene.log.released.clear()
+    patient, impatient = scene.publish(), scene.publish(deadline_s=0.01)
+    assert isinstance(await impatient, DeadlinePassed)
+    scene.log.released.set()
+    assert isinstance(await patient, Enqueued)
+
+
+async def test_a_large_publish_gets_its_own_entry_and_keeps_its_place() -> None:
+    scene = Scene()
+    bodies = [b"1", b"22", bytes(batcher.BATCH_BYTES_MAX), b"4444", b"55555"]
+    await asyncio.gather(*(scene.publish(body=body) for body in bodies))
+    assert scene.kinds() == ["EnqueueBatch", "Enqueue", "EnqueueBatch"]
+    assert [each.size_bytes for each in scene.log.machine.peek("q", 0)] == list(map(len, bodies))
+
+
+async def test_the_work_of_one_entry_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 3)
+    scene = Scene()
+    await asyncio.gather(*(scene.publish() for _ in range(7)))
+    assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
+
+
+async def test_the_acks_of_several_requests_become_one_command_even_if_they_overlap() -> None:
+    scene = Scene()
+    await asyncio.gather(*(scene.publish() for _ in range(3)))
+    worker = await scene.consume(3)
+    await until(lambda: worker.received, "the messages are delivered")
+    scene.kinds()
+    for positions in (worker.received[2:], worker.received[:2], worker.received[1:2]):
+        worker.ack(positions)
+    await until(lambda: worker.consumer.is_settled, "the acks are committed")
+    assert (scene.kinds(), worker.consumer.settled_tag, worker.consumer.too_late) == (["Ack"], 3, 0)
+    assert scene.log.machine.queue("q").counters.settled == 3
+
+
+@pytest.mark.usefixtures("quick_timers")
+async def test_before_state_version_3_every_command_has_its_own_entry_and_consumers_outlive_the_upgrade() -> None:
+    scene = Scene(version=2)
+    workers = [await scene.consume(2), await scene.consume(2)]
+    assert scene.log.machine.session_count() == 3
+    await asyncio.gather(scene.publish(), scene.publish())
+    await renewals()
+    assert set(scene.kinds()) == {"Enqueue", "Checkout", "Renew"}
+    scene.log.apply(RaiseVersion(3))
+    await asyncio.gather(scene.publish(), scene.publish())
+    await renewals()
+    assert {"EnqueueBatch", "ConsumerBatch", "RenewAll"} <= set(scene.kinds())
+    assert [len(each.received) for each in workers] == [2, 2]
+
+
+# --- leases ---
+async def test_a_lease_that_finds_nothing_is_not_repeated() -> None:
+    scene = Scene()
+    worker = await scene.consume(1)
+    stranger = Caller("root", b"no session")
+    outcome = asyncio.get_running_loop().create_future()
+    scene.multiplexers[0].publish(batch(stranger, ("q", b"x")), outcome.set_result)
+    assert await outcome == Rejected(Reason.UNAUTHENTICATED)
+    await scene.publish("r")
+    await scene.publish("r")
+    assert (scene.kinds(), worker.received) == (["Enqueue", "Checkout", "Enqueue", "Enqueue"], [])
+
+
+async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_does() -> None:
+    scene = Scene()
+    await scene.consume(10)
+    multiplexer, proposed = scene.multiplexers[0], []
+    without_key = EnqueueRun(7, 1, 1)  # A peer's command is not validated yet.
+    multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
+    multiplexer.proposed(Checkout(scene.root, "q", 2, limits.MIB, 1_000))
+    multiplexer.flush(lambda command, deadline_s: proposed.append(command) or asyncio.Future())
+    assert [each.amount for each in proposed] == [3]
+
+
+async def test_a_quick_consumer_takes_several_messages_at_once_and_a_slow_one_its_equal_share() -> None:
+    for work_s, expected in ((0.001, [5, 1]), (1.0, [3, 3])):
+        scene = Scene()
+        workers = [await scene.consume(10), await scene.consume(10)]
+        scene.log.released.clear()
+        first = asyncio.gather(scene.publish(), scene.publish())
+        await until(lambda scene=scene: scene.log.entries, "the leases are proposed")
+        scene.clock.now_s += 0.01
+        scene.log.released.set()
+        await first
+        await until(lambda workers=workers: all(each.received for each in workers), "both have a message")
+        scene.clock.now_s += work_s
+        for each in workers:
+            each.ack(each.received)
+        await asyncio.gather(*(scene.publish() for _ in range(4)))
+        await until(lambda workers=workers: sum(len(each.received) for each in workers) == 6, "all are delivered")
+        assert [len(each.received) for each in workers] == expected
+
+
+async def test_the_consumers_of_a_deleted_queue_fail() -> None:
+    scene = Scene()
+    worker = await scene.consume(1)
+    scene.log.apply(DeleteQueue(scene.root, "q"))
+    await until(lambda: worker.consumer.failure, "the consumer fails")
+    assert worker.consumer.failure == Rejected(Reason.QUEUE_NOT_FOUND, "q")
+
+
+@pytest.mark.usefixtures("quick_timers")
+async def test_leases_and_acks_are_retried_while_there_is_no_leader() -> None:
+    scene = Scene()
+    await asyncio.gather(scene.publish(), scene.publish())
+    worker = await scene.consume(1)
+    await until(lambda: worker.received, "the first message is delivered")
+    scene.log.error = NoLeader("election")
+    worker.ack(worker.received)
+    worker.consumer.add_credit(1)
+    await renewals()
+    scene.log.error = None
+    await until(lambda: len(worker.received) == 2 and worker.consumer.is_settled, "both are committed")
+    assert worker.consumer.failure is None
+
+
+# --- renewal ---
+@pytest.mark.usefixtures("quick_timers")
+async def test_waiting_consumers_write_nothing_and_working_ones_one_entry_for_all() -> None:
+    scene = Scene()
+    workers = [await scene.consume(1) for _ in range(100)]
+    await renewals()
+    assert (scene.kinds(), scene.log.machine.session_count()) == ([], 1)
+    await asyncio.gather(*(scene.publish() for _ in workers))
+    await until(lambda: all(each.received for each in workers), "all hold a message")
+    for _ in range(3):
+        scene.log.advance(0.6 * consumer.LEASE_MS / 1000)
+        scene.kinds()
+        await until(lambda: scene.log.entries, "a renewal is proposed")
+        await renewals(1)
+        assert set(scene.kinds()) == {"RenewAll"}
+    assert scene.log.machine.queue("q").leased == 100
+
+
+def test_a_renewal_of_many_ranges_is_divided(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(consumers, "RENEWED_RANGES_MAX", 10)
+    held = [(b"a", 4), (b"b", 6), (b"c", 30), (b"d", 1), (b"e", 1)]
+    assert list(consumers._cut(held)) == [(b"a", b"b"), (b"c", b"c"), (b"d", b"e")]
+
+
+@pytest.mark.usefixtures("quick_timers")
+async def test_messages_are_requeued_although_the_close_of_their_consumer_failed() -> None:
+    scene = Scene()
+    await asyncio.gather(scene.publish(), scene.publish())
+    closed, staying = await scene.consume(1), await scene.consume(1)
+    await until(lambda: closed.received and staying.received, "both hold a message")
+    scene.log.error, outcome = NoLeader("election"), asyncio.get_running_loop().create_future()
+    scene.consumers[0].close(closed.consumer, outcome.set_result, is_broken=False)
+    assert isinstance(await outcome, NoLeader)
+    scene.log.error = None
+    await until(lambda: scene.log.machine.queue("q").ready == 1, "the message is requeued")
+
+
+# --- fair shares ---
+async def test_consumers_on_members_without_publishers_get_their_share() -> None:
+    scene = Scene(members=3)
+    workers = [await scene.consume(10, member=member, acks=True) for member in (0, 1, 1, 2)]
+    for number in range(1, 401):
+        await scene.publish()
+        await until(lambda n=number: sum(len(each.received) for each in workers) == n, "the message is delivered")
+    assert all(80 <= len(each.received) <= 120 for each in workers), [len(each.received) for each in workers]
+
+
+async def test_a_member_takes_what_it_left_to_consumers_that_are_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "YIELD_S", 0.01)
+    scene = Scene(members=2)
+    near, far = await scene.consume(100, acks=True), await scene.consume(1, member=1)
+    await scene.publish()
+    await until(lambda: scene.log.machine.supply("q")[2], "the second member announces its consumer")
+    scene.consumers[1].close(far.consumer, lambda _: None, is_broken=False)
+    await asyncio.gather(*(scene.publish() for _ in range(50)))
+    await until(lambda: len(near.received) == 51, "the first member has taken all")
