@@ -5,6 +5,7 @@ No other module uses the client library. Objects are plain JSON. A missing objec
 """
 
 import json
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
@@ -45,7 +46,8 @@ def new_client() -> client.ApiClient:
     try:
         config.load_incluster_config(settings)  # type: ignore[no-untyped-call]  # not annotated
     except config.ConfigException:
-        config.load_kube_config(client_configuration=settings)  # type: ignore[no-untyped-call]  # not annotated
+        file = os.environ.get("KUBECONFIG") or None  # The library reads the variable only when it is imported.
+        config.load_kube_config(file, client_configuration=settings)  # type: ignore[no-untyped-call]  # not annotated
     settings.retries = False  # the next reconcile decides what to do after a failed request
     settings.connection_pool_maxsize = limits.WORKERS_MAX
     found = client.ApiClient(settings)
