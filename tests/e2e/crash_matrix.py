@@ -123,6 +123,7 @@ class Matrix:
         with self._operator():
             try:
                 self._settle(workflow.ends_at, workflow.tend)
+                workflow.verify(life)
                 problems = self._problems(workflow, uid_before)
             except (Failed, AssertionError) as error:
                 problems = [_one_line(error)]

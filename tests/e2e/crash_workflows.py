@@ -12,6 +12,7 @@ from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, SEED_KEY
 from sybline_operator.names import CLUSTER_LABEL, RECOVER_ANNOTATION, Names
 from sybline_operator.planning.losses import TOO_FEW_VOTERS
 from sybline_operator.planning.observation import RecoveryRecord
+from tests.e2e import crash_resources
 from tests.e2e.kube import Json, Kube, wait_for
 from tests.e2e.life import Life, reason_in
 from tests.e2e.scenarios.starts import only_one_fits
@@ -35,6 +36,7 @@ class Workflow:
     # What must happen before, while an operator runs.
     before: Callable[[Life], None] = lambda _: None
     tend: Callable[[Life], None] = lambda _: None  # stands in for a storage driver meanwhile
+    verify: Callable[[Life], None] = lambda _: None  # checks the end, while an operator runs
     keeps_identity: bool = True
     needs_tls: bool = False
     is_served: bool = False  # clients go on during all of it
@@ -226,6 +228,34 @@ WORKFLOWS: Final = (
         around("RenewBlankDisk"),
         on_one_passage=True,
         keeps_identity=False,
+    ),
+    Workflow(
+        "resources: declare a queue",
+        1,
+        1,
+        crash_resources.declare_queue,
+        ("after-queue-created", "after-queue-claimed"),
+        on_one_passage=True,
+        verify=crash_resources.check_queue,
+    ),
+    Workflow(
+        "resources: rotate a password",
+        1,
+        1,
+        crash_resources.rotate_password,
+        ("after-new-password", "after-new-password", "after-secret-written"),  # two passwords are never delivered
+        on_one_passage=True,
+        before=crash_resources.declare_user,
+        verify=crash_resources.check_passwords,
+    ),
+    Workflow(
+        "resources: delete queues and a user",
+        1,
+        1,
+        crash_resources.delete_doomed,
+        ("before-collect",),
+        before=crash_resources.declare_doomed,
+        verify=crash_resources.check_doomed,
     ),
     Workflow("grow 1 to 3", 1, 3, scale(3), around("SetReplicas", "AddMember", "PromoteMember"), is_served=True),
     Workflow("shrink 3 to 1", 3, 1, scale(1), around("RemoveMember", "SetReplicas", "DeleteClaim"), is_served=True),

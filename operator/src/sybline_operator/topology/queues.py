@@ -6,6 +6,7 @@ from sybline import limits
 from sybline.definitions.changes import Change, change_queues
 from sybline.definitions.model import SIDES, Definition, Definitions, InvalidDefinitions
 from sybline.v1 import queues_pb2 as pb
+from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QueueSpec, Scope, read_options
 from sybline_operator.topology.backlog import count_backlog
@@ -48,6 +49,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     if found is None:
         creation = changes.pop(0)
         found = topology.queues[name] = broker.call(creation.method, creation.request).queue
+        reach("after-queue-created")
         if "appliedGeneration" in resource.status:
             outcome.drift.append(f"queue {name} was missing and is created again; its messages are gone")
     else:
@@ -59,6 +61,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     if found.owner != owner:
         request = pb.SetQueueOwnerRequest(name=name, owner=owner, expected_owner=found.owner.name)
         broker.call("Queues.SetQueueOwner", request)
+        reach("after-queue-claimed")
         found.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
     outcome.status |= _count(topology, found)
     for change in changes:

@@ -86,6 +86,7 @@ def apply_user(api: KubernetesApi, topology: Topology, resource: Resource, outco
         send(password, "")
         reach("after-new-password")
     if secret.write(password, ca):
+        reach("after-secret-written")
         send(password, secret.version)
     if is_new_owner and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))

@@ -1,0 +1,233 @@
+"""Queues and users across namespaces, at scale and without an operator: `python -m tests.e2e.tenants --image NAME`.
+
+The operator runs on this machine, as in the crash matrix, with only the permissions that the chart grants.
+"""
+
+import argparse
+import json
+import re
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from sybline.client.broker import Broker
+from sybline.client.errors import BrokerError
+from sybline.v1 import queues_pb2
+from sybline_operator import limits
+from tests.e2e.api_server import define_clusters, own_namespace
+from tests.e2e.chosen import use_or_exit
+from tests.e2e.crash_matrix import check_routes
+from tests.e2e.declared import Team, administrator
+from tests.e2e.host_operator import HostOperator
+from tests.e2e.installation import OPERATOR_CHART, RELEASE, delete_namespace
+from tests.e2e.kube import Failed, Kube, run, wait_for
+from tests.e2e.life import SETTLED_S, Life
+from tests.e2e.scenarios import resources
+from tests.support.ports import free_port
+
+QUEUES: Final = 950
+USERS: Final = 50
+MANY_S: Final = 900.0
+WRONG_SPECS: Final = (
+    ("SyblineQueue", {"maxMessages": 0}, "spec.maxMessages"),
+    ("SyblineQueue", {"maxBytes": "lots"}, "spec.maxBytes"),
+    ("SyblineQueue", {"maxMesages": 5}, "unknown field"),
+    ("SyblineQueue", {"routingKeys": ["a,b"]}, "spec.routingKeys[0]"),
+    ("SyblineQueue", {"onDelete": "Purge"}, "spec.onDelete"),
+    ("SyblineQueue", {"deadLetterQueue": {"maxMessages": 5}}, "needs deadLetters"),
+    ("SyblineUser", {"username": "a:b"}, "spec.username"),
+    ("SyblineUser", {"consume": ["*.orders"]}, "spec.consume[0]"),
+    ("SyblineUser", {"roles": ["ROOT"]}, "ROOT cannot be assigned"),
+    ("SyblineUser", {"passwordGracePeriod": "1d"}, "spec.passwordGracePeriod"),
+)
+
+
+class Run:
+    """A cluster, a tenant and their operator."""
+
+    def __init__(self, life: Life, tenant: Kube, directory: Path) -> None:
+        self.life, self.own, self.shop = life, Team(life, life.kube), Team(life, tenant)
+        self._listen = f"127.0.0.1:{free_port()}"
+        self.operator = HostOperator(
+            life.kube.namespace,
+            image=life.image,
+            environment={"KUBECONFIG": str(self._grant(directory))},
+            arguments=("--namespace", tenant.namespace, "--listen", self._listen),
+        )
+
+    def _grant(self, directory: Path) -> Path:
+        """Create the chart's account and roles, and return a kubeconfig of that account."""
+        kube = self.life.kube
+        watched = f"watchNamespaces={{{kube.namespace},{self.shop.kube.namespace}}}"
+        show = ["--set", watched, "--set", "replicas=1", "--show-only", "templates/rbac.yaml"]
+        roles = run(["helm", "template", RELEASE, str(OPERATOR_CHART), "-n", kube.namespace, *show])
+        run(["kubectl", "apply", "-f", "-"], text=roles)
+        config = json.loads(run(["kubectl", "config", "view", "--minify", "--flatten", "-o", "json"]))
+        config["users"][0]["user"] = {"token": kube.kubectl("create", "token", RELEASE, "--duration=2h").strip()}
+        (directory / "kubeconfig").write_text(json.dumps(config))
+        return directory / "kubeconfig"
+
+    def reject_wrong_specs(self) -> None:
+        """The schema rejects what it can, and a condition names the rest."""
+        self.own.queue("fixed", consumers=["no-such-user"])
+        renamed = ("SyblineQueue", {"name": "other"}, "cannot be renamed")
+        for kind, spec, text in (*WRONG_SPECS, renamed):
+            said = "it was accepted"
+            try:
+                self.own.kube.apply(self.own.build(kind, "fixed", **spec))
+            except Failed as error:
+                said = str(error)
+            assert text in said, (spec, said)
+        assert "no-such-user" in self.own.wait_reason("sybq/fixed", "Rejected")
+        self.own.kube.kubectl("delete", "sybq", "fixed")
+
+    def confine_a_tenant(self) -> None:
+        """Another namespace needs an entry in spec.tenants, stays within its prefix, and loses access with the entry."""
+        shop, before = self.shop, self.life.incarnations()
+        shop.queue("orders", name="shop.orders")
+        shop.user("app", publish=["shop.*"])
+        assert "spec.tenants" in shop.wait_reason("sybq/orders", "NotAllowed")
+        self._admit_shop()
+        shop.queue("spy", name="shop.spy", routingKeys=["billing.paid"])
+        shop.wait_ready("sybq/orders", "sybu/app")
+        assert "'billing.paid' must begin with 'shop.'" in shop.wait_reason("sybq/spy", "NotAllowed")
+        access = shop.access("app")
+        with Broker(access).blocking() as broker:
+            broker.publish("shop.orders", b"precious")
+            self.life.patch({"tenants": []})
+            shop.wait_reason("sybu/app", "NotAllowed")
+            try:
+                broker.publish("shop.orders", b"forbidden")
+            except BrokerError as error:
+                print(f"without the entry: {error}", flush=True)
+            else:
+                raise AssertionError("a namespace that is no tenant any more can still publish")
+        self._admit_shop()
+        shop.wait_ready("sybq/orders", "sybu/app")
+        assert self.life.incarnations() == before
+
+    def _admit_shop(self) -> None:
+        self.life.patch({"tenants": [{"namespace": self.shop.kube.namespace, "prefix": "shop."}]})
+
+    def lose_the_cluster(self) -> None:
+        """While no member runs, resources say so, and afterwards nothing is missing."""
+        self.own.queue("kept", onDelete="Delete")
+        self.own.wait_ready("sybq/kept")
+        with administrator(self.life) as admin:
+            admin.publish("kept")
+        self.life.kube.kubectl("delete", "pod", *self.life.pods(), "--wait=false")
+        self.own.wait_reason("sybq/kept", "ClusterUnreachable")
+        assert "backlog" not in self.own.status("sybq/kept")
+        self.own.wait_reason("sybq/kept", "Applied")
+        assert self.own.status("sybq/kept")["backlog"] == 1
+
+    def rest_with_many(self) -> None:
+        """1,000 resources cost no writes at rest."""
+        items = [self.own.build("SyblineQueue", f"many-{number}") for number in range(QUEUES)]
+        items += [self.own.build("SyblineUser", f"many-{number}", consume=["many-*"]) for number in range(USERS)]
+        began_s, kube = time.monotonic(), self.own.kube
+        text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+        run(["kubectl", "-n", kube.namespace, "create", "-f", "-"], text=text, deadline_s=MANY_S)
+
+        def are_ready() -> bool:
+            time.sleep(5.0)  # Each list is large.
+            table = kube.kubectl("get", "sybq,sybu", "--no-headers")
+            return len(re.findall(r"/many-\d+ .* True ", table)) == len(items)
+
+        wait_for("all are ready", are_ready, deadline_s=MANY_S)
+        print(f"{len(items)} resources are ready after {time.monotonic() - began_s:.0f} s", flush=True)
+        versions, before, rest_s = self._versions(), self._requests(), 3 * limits.TOPOLOGY_ROUND_S
+        time.sleep(rest_s)
+        asked = {verb: count - before.get(verb, 0) for verb, count in self._requests().items()}
+        print(f"requests in {rest_s:.0f} s of rest: { {verb: n for verb, n in asked.items() if n} }", flush=True)
+        assert asked["get"] >= USERS, "no round has checked the users"
+        # The SyblineCluster refreshes status.observedAt once a minute.
+        assert sum(count for verb, count in asked.items() if verb not in ("get", "list")) <= 2
+        assert self._versions() == versions
+
+    def _versions(self) -> str:
+        return self.own.kube.kubectl("get", "sybq,sybu,secret", "-o", "jsonpath={.items[*].metadata.resourceVersion}")
+
+    def _requests(self) -> dict[str, int]:
+        with urllib.request.urlopen(f"http://{self._listen}/metrics", timeout=30) as response:
+            series = re.findall(r'api_requests_total\{code="(\w+)",verb="([\w-]+)"\} (\S+)', response.read().decode())
+        assert "403" not in {code for code, _, _ in series}, "the chart grants too little"
+        counts: dict[str, int] = {}
+        for _, verb, count in series:
+            counts[verb] = counts.get(verb, 0) + int(float(count))
+        return counts
+
+    def delete_a_namespace_without_operator(self) -> None:
+        """The namespace ends at once. The next operator applies each policy, but destroys no message."""
+        self._admit_shop()
+        policies = {"retained": "Retain", "empty": "Delete", "full": "Delete", "draining": "DeleteIfEmpty"}
+        for name, policy in policies.items():
+            self.shop.queue(name, name=f"shop.{name}", onDelete=policy)
+        self.shop.user("leaving")
+        self.shop.wait_ready(*(f"sybq/{name}" for name in policies), "sybu/leaving")
+        namespace, began_s = self.shop.kube.namespace, time.monotonic()
+        with administrator(self.life) as admin, tempfile.TemporaryDirectory() as directory:
+            for name in ("retained", "full", "draining"):
+                admin.publish(f"shop.{name}")
+            self.operator.kill()
+            delete_namespace(self.shop.kube)
+            print(f"the namespace is gone after {time.monotonic() - began_s:.0f} s", flush=True)
+            # An operator of all namespaces needs none of this, but this one lost its Role with the namespace.
+            run(["kubectl", "create", "namespace", namespace])
+            self._grant(Path(directory))
+            self.operator.start()
+            wait_for("the user is deleted", lambda: not admin.user(f"{namespace}.leaving"), deadline_s=SETTLED_S)
+            assert not admin.queue("shop.empty")
+            assert [admin.queue(f"shop.{name}").counts.ready for name in ("retained", "full", "draining")] == [1, 1, 1]
+            admin.call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name="shop.draining", all=True))
+            wait_for("the drained queue is deleted", lambda: not admin.queue("shop.draining"), deadline_s=SETTLED_S)
+
+    def steps(self) -> dict[str, Callable[[], None]]:
+        """Return the steps by name, in their order."""
+        shared = (resources.run_the_example, resources.repair_drift, resources.rotate_passwords)
+        own = (
+            self.reject_wrong_specs,
+            self.confine_a_tenant,
+            self.delete_a_namespace_without_operator,
+            self.lose_the_cluster,
+            self.rest_with_many,
+        )
+        return {each.__name__: lambda each=each: each(self.life) for each in shared} | {x.__name__: x for x in own}
+
+
+def main() -> int:
+    """Run the steps, and return 0 if all succeeded."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], allow_abbrev=False)
+    parser.add_argument("--image", required=True, help="the broker's image, loaded into the nodes")
+    parser.add_argument("--only", default="", help="a regular expression for the names of steps")
+    parser.add_argument("--replicas", type=int, default=3)
+    arguments = parser.parse_args()
+    use_or_exit()
+    check_routes()
+    define_clusters()
+    failures = 0
+    with ExitStack() as stack:
+        own, tenant = (Kube(stack.enter_context(own_namespace())) for _ in range(2))
+        life = Life(own, arguments.image)
+        started = Run(life, tenant, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        stack.enter_context(started.operator)
+        print(f"namespace {own.namespace}; the operator logs to {started.operator.log_file}", flush=True)
+        life.install(arguments.replicas)
+        for name, step in started.steps().items():
+            if re.search(arguments.only, name):
+                began_s, verdict = time.monotonic(), "ok"
+                try:
+                    step()
+                except (Failed, AssertionError) as error:
+                    failures, verdict = failures + 1, f"FAILED: {error!r}"
+                print(f"{name}: {time.monotonic() - began_s:.0f} s, {verdict}", flush=True)
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
