@@ -87,7 +87,7 @@ class Run:
         self.own.kube.kubectl("delete", "sybq", "fixed")
 
     def confine_a_tenant(self) -> None:
-        """Another namespace needs an entry in spec.tenants, stays within its prefix, and loses access with the entry."""
+        """Another namespace needs an entry in spec.tenants, keeps to its prefix, and loses access with the entry."""
         shop, before = self.shop, self.life.incarnations()
         shop.queue("orders", name="shop.orders")
         shop.user("app", publish=["shop.*"])
