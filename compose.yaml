@@ -9,10 +9,10 @@ x-member: &member
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:  # readiness instead of the image's liveness check, so that `up --wait` returns when there is a leader
-    test: [CMD, python, -c, "import http.client as h; c = h.HTTPConnection('127.0.0.1', 7878); c.request('GET', '/readyz'); exit(c.getresponse().status != 200)"]
+    test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/7878 && printf "GET /readyz HTTP/1.0\r\n\r\n" >&3 && head -1 <&3 | grep " 200"']
     interval: 3s
     retries: 10
-    start_period: 60s
+    start_period: 3m
 
 x-settings: &settings
   SYBLINE_DEVELOPMENT: "true"  # members need no shared secret
@@ -52,9 +52,9 @@ services:
     restart: unless-stopped
     command: [console, "--listen=0.0.0.0:8080", "--server=member-1", "--server=member-2", "--server=member-3"]
     healthcheck:
-      test: [CMD, python, -c, "import socket; socket.create_connection(('127.0.0.1', 8080))"]
+      test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/8080']
       interval: 3s
-      start_period: 60s
+      start_period: 3m
     ports: ["127.0.0.1:8080:8080"]
 
 volumes:

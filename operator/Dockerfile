@@ -27,6 +27,6 @@ LABEL org.opencontainers.image.title="sybline-operator" org.opencontainers.image
 COPY --from=build /opt/sybline /opt/sybline
 USER 10001:10001
 ENV PYTHONUNBUFFERED=1
-EXPOSE 8080
+EXPOSE 8080 9090
 ENTRYPOINT ["/opt/sybline/bin/sybline-operator"]
 CMD ["run", "--listen", ":8080"]

@@ -10,7 +10,7 @@ metadata:
     pod-security.kubernetes.io/enforce: restricted
 ---
 # Source: sybline-operator/templates/network.yaml
-# Only programs that read metrics need to reach the operator. NetworkPolicies do not apply to the kubelet's probes.
+# Only Prometheus and KEDA need to reach the operator. NetworkPolicies do not apply to the kubelet's probes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -30,6 +30,12 @@ spec:
   ingress:
     - ports:
         - {protocol: TCP, port: 8080}
+    - ports:
+        - {protocol: TCP, port: 9090}
+      from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: keda
 
 ---
 # Source: sybline-operator/templates/deployment.yaml
@@ -1524,6 +1530,25 @@ spec:
   ports:
     - {name: http, port: 8080, targetPort: http, protocol: TCP}
 ---
+# Source: sybline-operator/templates/network.yaml
+# Every replica serves the scaler, also the standby.
+apiVersion: v1
+kind: Service
+metadata:
+  name: sybline-operator-scaler
+  namespace: "sybline-system"
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: kubectl
+spec:
+  selector:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+  ports:
+    - {name: grpc-scaler, port: 9090, targetPort: grpc-scaler, protocol: TCP, appProtocol: grpc}
+---
 # Source: sybline-operator/templates/deployment.yaml
 apiVersion: apps/v1
 kind: Deployment
@@ -1586,6 +1611,7 @@ spec:
           args:
             - run
             - --listen=:8080
+            - --scaler=:9090
             - --log-level=info
             - --lease=sybline-operator
           env:
@@ -1596,6 +1622,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports:
             - {name: http, containerPort: 8080, protocol: TCP}
+            - {name: grpc-scaler, containerPort: 9090, protocol: TCP}
           startupProbe:
             # Waits until the operator listens, and then until it is ready, 20 s at most. Otherwise the first probes over
             # HTTP would fail, and cause a Warning event.

@@ -39,6 +39,10 @@ prometheusRule:        # alerts about the operator and all clusters, in files/al
 dashboards:            # one ConfigMap each; Grafana's sidecar selects them by label and must watch this namespace
   enabled: false
   labels: {grafana_dashboard: "1"}
+scaler:                # KEDA's external scaler, on port 9090 of the Service RELEASE-scaler
+  enabled: true
 networkPolicy:
   enabled: true
   metrics: []          # NetworkPolicy peers that may scrape the operator; empty allows all
+  scaler:              # those that may call the scaler, which reveals backlogs without a login; empty allows all
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: keda}}

@@ -59,6 +59,9 @@ spec:
           args:
             - run
             - --listen=:8080
+            {{- if (.Values.scaler).enabled }}
+            - --scaler=:9090
+            {{- end }}
             - --log-level={{ .Values.logLevel }}
             {{- if gt (int .Values.replicas) 1 }}
             - --lease={{ .Release.Name }}
@@ -74,6 +77,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports:
             - {name: http, containerPort: 8080, protocol: TCP}
+            {{- if (.Values.scaler).enabled }}
+            - {name: grpc-scaler, containerPort: 9090, protocol: TCP}
+            {{- end }}
           startupProbe:
             # Waits until the operator listens, and then until it is ready, 20 s at most. Otherwise the first probes over
             # HTTP would fail, and cause a Warning event.

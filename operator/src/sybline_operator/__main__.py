@@ -32,6 +32,7 @@ def main() -> int:
         help="only this namespace; may be repeated (default: all)",
     )
     run.add_argument("--listen", type=trim, default="", metavar="HOST:PORT", help="serve /livez, /readyz and /metrics")
+    run.add_argument("--scaler", type=trim, default="", metavar="HOST:PORT", help="serve KEDA's external scaler")
     run.add_argument(
         "--lease",
         type=trim,
@@ -75,6 +76,7 @@ def _run(arguments: argparse.Namespace) -> int:
         identity=identity,
         own_namespace=os.environ.get("POD_NAMESPACE", ""),
         listen=arguments.listen,
+        scaler=arguments.scaler,
         lease=Candidate(namespace, arguments.lease, identity) if arguments.lease else None,
     )
     asyncio.run(operate(settings))

@@ -92,6 +92,7 @@ spec:
       - args:
         - run
         - --listen=:8080
+        - --scaler=:9090
         - --log-level=info
         - --namespace=shop
         - --namespace=staging
@@ -119,6 +120,9 @@ spec:
         ports:
         - containerPort: 8080
           name: http
+          protocol: TCP
+        - containerPort: 9090
+          name: grpc-scaler
           protocol: TCP
         readinessProbe:
           httpGet:
@@ -193,6 +197,13 @@ spec:
           team: monitoring
     ports:
     - port: 8080
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: keda
+    ports:
+    - port: 9090
       protocol: TCP
   podSelector:
     matchLabels:
@@ -854,6 +865,28 @@ spec:
     port: 8080
     protocol: TCP
     targetPort: http
+  selector:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/name: sybline-operator
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.3.0
+    team: shop
+  name: release-scaler
+  namespace: sybline-system
+spec:
+  ports:
+  - appProtocol: grpc
+    name: grpc-scaler
+    port: 9090
+    protocol: TCP
+    targetPort: grpc-scaler
   selector:
     app.kubernetes.io/instance: release
     app.kubernetes.io/name: sybline-operator

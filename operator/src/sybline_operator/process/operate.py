@@ -1,10 +1,11 @@
 """The operator process, which wires up its components and starts and stops them in order.
 
-It serves probes from the start. It then waits for the Lease, if there is one, and for the CRD, and watches until
-SIGTERM. If it loses the Lease, it exits at once, because a running reconcile cannot be cancelled.
+It serves probes and the scaler from the start. It then waits for the Lease, if there is one, and for the CRD, and
+watches until SIGTERM. If it loses the Lease, it exits at once, because a running reconcile cannot be cancelled.
 """
 
 import asyncio
+import contextlib
 import os
 import signal
 import sys
@@ -23,9 +24,11 @@ from sybline_operator.process.handlers import watch
 from sybline_operator.process.lease import Candidate, Lease, acquire, keep
 from sybline_operator.process.probes import serve
 from sybline_operator.process.reconcile_queue import ReconcileQueue
+from sybline_operator.process.scaler import serve_scaler
 from sybline_operator.process.silence import SilenceDetector
 from sybline_operator.process.topology import TopologyController
 from sybline_operator.reconcile import Context, reconcile
+from sybline_operator.topology.brokers import Brokers
 
 log = structlog.get_logger(__name__)
 LEASE_LOST: Final = 3  # exit status
@@ -40,6 +43,7 @@ class Settings:
     identity: str
     own_namespace: str = ""  # Empty if the operator runs outside Kubernetes.
     listen: str = ""  # "host:port" for probes and metrics; empty disables them.
+    scaler: str = ""  # "host:port" for KEDA's external scaler; empty disables it.
     lease: Candidate | None = None  # None disables leader election.
 
 
@@ -50,11 +54,13 @@ async def operate(settings: Settings) -> None:
         ApiError, OSError: the operator cannot start. If it cannot continue later, this raises kopf's errors.
     """
     process = _Process(settings)
-    if not settings.listen:
-        await process.run()
-        return
-    async with serve(settings.listen, process.metrics, process.readiness) as port:
-        log.info("listening", port=port)
+    async with contextlib.AsyncExitStack() as stack:
+        if settings.scaler:  # before the probes, so that a ready replica serves it
+            brokers = Brokers(process.api, settings.namespaces)
+            log.info("scaler_listening", port=await stack.enter_async_context(serve_scaler(settings.scaler, brokers)))
+        if settings.listen:
+            port = await stack.enter_async_context(serve(settings.listen, process.metrics, process.readiness))
+            log.info("listening", port=port)
         await process.run()
 
 
@@ -72,10 +78,10 @@ class _Process:
             )
         )
         may_act = (lambda: None) if self._lease is None else self._lease.check
-        self._api = KubernetesApi(client, before_write=may_act, on_response=self.metrics.count_request)
+        self.api = KubernetesApi(client, before_write=may_act, on_response=self.metrics.count_request)
         self._silence = SilenceDetector()
         self._context = Context(
-            api=self._api,
+            api=self.api,
             default_image=settings.default_image,
             operator_namespace=settings.own_namespace,
             now=_now,
@@ -112,7 +118,7 @@ class _Process:
         self._queue.start_discovery(self._clusters)
         self._queue.supervise(self._silence.run(self._queue.wake), "checks members for silence")
         namespaces = self._settings.namespaces
-        topology = TopologyController(self._api, namespaces, self.metrics, now=_now, may_act=self._context.may_act)
+        topology = TopologyController(self.api, namespaces, self.metrics, now=_now, may_act=self._context.may_act)
         await watch(self._queue, namespaces, topology=topology, identity=self._settings.identity)
 
     def _clusters(self) -> list[Key]:
@@ -120,7 +126,7 @@ class _Process:
         found: list[Json] = []
         for namespace in self._settings.namespaces or ("",):
             try:
-                found += self._api.list(f"{GROUP}/{VERSION}", KIND, namespace, {})
+                found += self.api.list(f"{GROUP}/{VERSION}", KIND, namespace, {})
             except ApiError as error:  # in an outage each reconcile logs it
                 if not error.status:
                     break  # the API server does not respond; more timeouts would only delay the end of the process
@@ -131,7 +137,7 @@ class _Process:
         while not stop.is_set():
             for namespace in self._settings.namespaces or ("",):  # one of them may be gone
                 try:
-                    await asyncio.to_thread(self._api.list, f"{GROUP}/{VERSION}", KIND, namespace, {})
+                    await asyncio.to_thread(self.api.list, f"{GROUP}/{VERSION}", KIND, namespace, {})
                     return not stop.is_set()
                 except ApiError as error:
                     log.warning("definition_not_there", reason=str(error))

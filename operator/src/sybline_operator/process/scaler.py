@@ -1,0 +1,27 @@
+"""Runs KEDA's external scaler beside the reconciles."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+from sybline_operator.cluster.broker_admin import shared_loop
+from sybline_operator.scaler.backlogs import Backlogs
+from sybline_operator.scaler.service import serve
+from sybline_operator.topology.brokers import Brokers
+
+
+@contextlib.asynccontextmanager
+async def serve_scaler(listen: str, brokers: Brokers) -> AsyncIterator[int]:
+    """Serve on "host:port" during a `with` block, and yield the port.
+
+    The server runs in the event loop of the admin clients, because gRPC does not support two loops in one process.
+
+    Raises:
+        OSError: the address cannot be used.
+    """
+    backlogs, stack = Backlogs(brokers), contextlib.AsyncExitStack()
+    try:
+        yield await asyncio.to_thread(shared_loop().run, stack.enter_async_context, serve(listen, backlogs.read))
+    finally:
+        await asyncio.to_thread(shared_loop().run, stack.aclose)
+        await asyncio.to_thread(backlogs.close)

@@ -1,0 +1,1 @@
+"""KEDA's external scaler, which reports the backlog of SyblineQueue resources."""
