@@ -25,7 +25,7 @@ import uvloop
 
 from sybline.cli.arguments import seconds, whole_number
 from tests.bench import machine
-from tests.bench.peers import fleet, installing, plans, table
+from tests.bench.peers import fleet, installing, page, plans, table
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.scenarios import Scenario, Setup, tell
 from tests.bench.peers.sybline import Sybline
@@ -143,7 +143,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         await hold(next(iter(makes.values()))(), setup)
     command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
-    heading = f"`{command}` on {machine.describe(directory)}; load {os.getloadavg()[0]:.1f}; members on {version}.\n"
+    where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}."
     run = Run(setup)
     try:
         async with asyncio.timeout(60 * arguments.minutes):
@@ -151,10 +151,14 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     except TimeoutError:
         run.failures.append(f"the run ended early, after {arguments.minutes} minutes")
     finally:  # also after Ctrl-C
-        say(heading)
-        table.write_all(Report(say), [row for scenario in plans.SCENARIOS for row in scenario.rows], run.results)
+        rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
+        results = page.merge(arguments.results, run.results) if arguments.results else run.results
+        say(f"`{command}`\n\n{page.MEASURED_ON}{where}\n")
+        table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")
+    if arguments.page:
+        arguments.page.write_text(page.updated(arguments.page.read_text(), where, rows, results))
     return run.failures
 
 
@@ -176,6 +180,8 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), help="runs of each measurement")
     parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=45, help="time limit (default: 45)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
+    parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
+    parser.add_argument("--page", type=Path, metavar="FILE", help="replace the tables of docs/performance.md")
     parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
     if "release" in arguments.only and not arguments.release:

@@ -28,7 +28,10 @@ def main() -> None:
     def say_ready(**_: object) -> None:
         os.write(1, b"bench: ready\n")  # a worker redirects sys.stdout to its log
 
-    task = app.task(name="count")(lambda _text: count(done))
+    @app.task(name="count")
+    def task(_text: str) -> None:
+        count(done)
+
     if sys.argv[1:]:
         worker_ready.connect(say_ready)
         app.worker_main(sys.argv[1:])

@@ -29,6 +29,7 @@ class Figure:
     rows: tuple[Row, ...]
     measure: Measurement
     in_go: bool = True
+    is_bulk: bool = True  # many messages are in flight on one connection
 
 
 def _awaiting(tasks: int) -> Measurement:
@@ -138,16 +139,27 @@ async def _idle(broker: Broker, queue: str, seconds: float) -> tuple[float, ...]
 
 
 FIGURES = (
-    Figure("one", (Row("sequential publish, p50", "ms"),), _awaiting(1)),
+    Figure("one", (Row("sequential publish, p50", "ms"),), _awaiting(1), is_bulk=False),
     Figure("tasks-8", (Row("8 publishers awaiting confirms", "/s"),), _awaiting(8)),
     Figure("tasks-64", (Row("64 publishers", "/s"),), _awaiting(64)),
     Figure("tasks-1024", (Row("1,024 publishers", "/s"),), _awaiting(1024)),
-    Figure("calls-8", (Row("8 unary callers", "/s"),), _calling(8)),
+    Figure("calls-8", (Row("8 unary callers", "/s"),), _calling(8), is_bulk=False),
     Figure("send-1k", (Row("pipelined, 1 KiB", "/s"),), _sending(1024, 1024)),
     Figure("send-100", (Row("… 100 B", "/s"),), _sending(100, 100)),
     Figure("send-random-1k", (Row("… 0.5 to 1.5 KiB at random", "/s"),), _sending(512, 1536)),
     Figure("send-random-100", (Row("… 50 to 150 B at random", "/s"),), _sending(50, 150)),
-    Figure("latency", (Row(f"publish to receive at {PACE}/s, p50", "ms"), Row("… p99", "ms")), _latency),
+    Figure(
+        "latency",
+        tuple(Row(f"publish to receive at {PACE}/s, {p}", "ms") for p in ("p50", "p99")),
+        _latency,
+        is_bulk=False,
+    ),
     Figure("backlog", (Row("consume and ack a backlog", "/s"),), _backlog),
-    Figure("idle", (Row(f"{IDLE_CONSUMERS} idle consumers: CPU of all members", "cores"),), _idle, in_go=False),
+    Figure(
+        "idle",
+        (Row(f"{IDLE_CONSUMERS} idle consumers: CPU of all members", "cores"),),
+        _idle,
+        in_go=False,
+        is_bulk=False,
+    ),
 )

@@ -31,9 +31,10 @@ PLANS: dict[str, Plan] = {
     "details": (
         Part(
             ("sybline", "jetstream-always", "rabbitmq"),
-            ("fleet-1-prefetch-1", "fleet-20-prefetch-1", "fleet-1-unary", "calls-8", "celery"),
+            ("fleet-1-prefetch-1", "fleet-20-prefetch-1", "fleet-1-unary", "calls-8", "latency", "celery"),
             series=2,
         ),
+        Part(("sybline", "jetstream-always", "rabbitmq"), ("idle",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
     "all": (

@@ -10,7 +10,8 @@ from tests.bench.peers.brokers import Broker
 from tests.bench.peers.figures import FIGURES, Figure
 from tests.bench.peers.table import Row
 
-PYTHON, GO = "One program, Python clients", "One program, Go clients"
+PYTHON, GO = "Python", "Go"
+LIGHT = "Light load"
 FIGURE_S = 1.0
 FIGURE_S_MAX = 30.0  # besides the time that was asked for
 QUEUE = "bench"
@@ -53,23 +54,29 @@ class Scenario:
 
 def _with_each_client(figure: Figure) -> Scenario:
     ways = {PYTHON: _with_python, GO: _with_go} if figure.in_go else {PYTHON: _with_python}
-    rows = {table: [replace(row, table=table) for row in figure.rows] for table in ways}
+    rows = {language: [_in_table(row, figure, language) for row in figure.rows] for language in ways}
 
     async def measure(broker: Broker, setup: Setup) -> Values:
         values: dict[Row, float] = {}
-        for table, way in ways.items():
-            if table == GO and setup.go_programs is None:
+        for language, way in ways.items():
+            if language == GO and setup.go_programs is None:
                 continue
             await broker.create_queue(QUEUE)
             try:
                 async with asyncio.timeout(FIGURE_S_MAX + 10 * (setup.seconds or FIGURE_S)):
-                    values |= zip(rows[table], await way(broker, figure, setup), strict=True)
+                    values |= zip(rows[language], await way(broker, figure, setup), strict=True)
             finally:
                 await broker.delete_queue(QUEUE)
         tell(f"{broker.title}, {figure.name}: {' '.join(f'{value:,.2f}' for value in values.values())}")
         return values
 
     return Scenario(figure.name, tuple(row for each in rows.values() for row in each), measure)
+
+
+def _in_table(row: Row, figure: Figure, language: str) -> Row:
+    if figure.is_bulk:
+        return replace(row, table=f"{language} clients")
+    return replace(row, title=f"{language}: {row.title}", table=LIGHT)
 
 
 async def _with_python(broker: Broker, figure: Figure, setup: Setup) -> tuple[float, ...]:

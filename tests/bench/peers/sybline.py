@@ -29,6 +29,7 @@ class Sybline:
         self._commit = commit
         self._cluster: Cluster | None = None
         self._leader = ""
+        self._leader_id = 0
 
     async def start(self, directory: Path) -> None:
         self._cluster = Cluster(directory, members=MEMBERS)
@@ -36,7 +37,8 @@ class Sybline:
         releases.write_program(directory / "sybline", source, self._python, "-m sybline ")
         for member in self._cluster.members.values():
             member.program = directory / "sybline"
-        self._leader = self._cluster[await self._cluster.start_and_wait()].address
+        await self._cluster.start_and_wait()
+        await self.members()
 
     def stop(self) -> None:
         if self._cluster is not None:
@@ -48,13 +50,14 @@ class Sybline:
 
     async def members(self) -> list[Node]:
         assert self._cluster is not None
-        leader = await self._cluster.wait_leader()
-        ordered = sorted(self._cluster.members.values(), key=lambda member: member.id != leader)
+        self._leader_id = await self._cluster.wait_leader()
+        self._leader = self._cluster[self._leader_id].address
+        ordered = sorted(self._cluster.members.values(), key=lambda member: member.id != self._leader_id)
         return [Node(member.address, member.process.pid) for member in ordered if member.process]
 
     async def log_index(self) -> float | None:
         assert self._cluster is not None
-        return (await self._cluster.metrics(MEMBERS))["sybline_raft_applied_index"]
+        return (await self._cluster.metrics(self._leader_id))["sybline_raft_applied_index"]  # a follower may lag
 
     async def celery_url(self) -> str | None:
         return await self.address("")

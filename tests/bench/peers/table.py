@@ -36,11 +36,16 @@ class Column:
 Results = Mapping[tuple[Column, Row], Sequence[float]]  # one value of each series
 
 
+def columns_of(table: str, results: Results) -> list[Column]:
+    """Return the brokers that have a value in a table, in the same order for all tables."""
+    measured = {column for column, row in results if row.table == table}
+    return [column for column in dict.fromkeys(column for column, _ in results) if column in measured]
+
+
 def write_all(report: Report, rows: Sequence[Row], results: Results) -> None:
     """Write each table that has a value, under its heading."""
     for table in dict.fromkeys(row.table for row in rows):
-        measured = {column for column, row in results if row.table == table}
-        if columns := [column for column in dict.fromkeys(column for column, _ in results) if column in measured]:
+        if columns := columns_of(table, results):
             report.say(f"### {table}\n")
             write(report, columns, [row for row in rows if row.table == table], results)
             report.say("")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.peers import __main__, installing, plans
+from tests.bench.peers import __main__, installing, page, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures
@@ -146,6 +146,25 @@ def test_names_narrow_a_plan_and_a_named_scenario_runs_on_every_named_broker() -
     by_both = plans.narrowed(plans.PLANS["all"], ["consumers", "rabbitmq"], 1)
     assert names(by_both, "rabbitmq") == ["consumers"]
     assert names(by_both, "sybline") == names(by_both, "rabbitmq", 2) == []
+
+
+def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_path: Path) -> None:
+    page.merge(tmp_path / "results", {(OURS, RATE): [1.0], (OURS, TIME): [2.0]})
+    assert page.merge(tmp_path / "results", {(OURS, TIME): [3.0]}) == {(OURS, RATE): [1.0], (OURS, TIME): [3.0]}
+
+
+def test_the_performance_page_has_a_place_for_every_table_and_keeps_its_text() -> None:
+    before = (installing.ROOT / "docs" / "performance.md").read_text()
+    rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
+    after = page.updated(before, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
+    assert after.count("| 77 | 77 | 1.00 |") == len(rows)
+    assert "Measured on a test.\n" in after
+
+    def text(markdown: str) -> list[str]:
+        return [line for line in markdown.splitlines() if not line.startswith(("|", page.MEASURED_ON))]
+
+    assert text(after) == text(before)
+    assert page.updated(after, "a test.", rows, {(OURS, rows[0]): [5.0]}) == after, "without a peer, a table stays"
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ import (
 	"context"
 	crypto "crypto/rand"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -104,9 +105,13 @@ func (c *syblineClient) consume(address, queue string, subscribed func(), handle
 		return c.failed(connection, err)
 	}
 	var sending sync.Mutex
+	isClosed := false
 	send := func(request *sybline.ConsumeRequest) error {
 		sending.Lock()
 		defer sending.Unlock()
+		if isClosed {
+			return io.EOF
+		}
 		return stream.Send(request)
 	}
 	// Recv returns the reason why a Send failed. The response to the first keepalive shows that the stream is served.
@@ -139,6 +144,7 @@ func (c *syblineClient) consume(address, queue string, subscribed func(), handle
 		}
 		if response.Ending {
 			sending.Lock()
+			isClosed = true
 			_ = stream.CloseSend()
 			sending.Unlock()
 		}
