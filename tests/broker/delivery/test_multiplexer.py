@@ -7,7 +7,16 @@ import pytest
 from sybline import limits
 from sybline.delivery import batcher, consumer, consumers, scheduler
 from sybline.errors import DeadlinePassed, NoLeader
-from sybline.state_machine.commands import Caller, Checkout, DeleteQueue, Enqueue, EnqueueRun, RaiseVersion
+from sybline.replication.calls import codec
+from sybline.state_machine.commands import (
+    Caller,
+    Checkout,
+    ConsumerBatch,
+    DeleteQueue,
+    Enqueue,
+    EnqueueRun,
+    RaiseVersion,
+)
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.multiplexers import Scene
 from tests.support.replicas import batch
@@ -66,6 +75,16 @@ async def test_a_large_publish_gets_its_own_entry_and_keeps_its_place() -> None:
     await asyncio.gather(*(scene.publish(body=body) for body in bodies))
     assert scene.kinds() == ["EnqueueBatch", "Enqueue", "EnqueueBatch"]
     assert [each.size_bytes for each in scene.log.machine.peek("q", 0)] == list(map(len, bodies))
+
+
+async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_member() -> None:
+    def add(command, *, deadline_s):
+        return codec.encode_request(1, 1, 0, command)
+
+    commands, outcome = batcher.Batcher(ConsumerBatch), asyncio.get_running_loop().create_future()
+    commands.add(Checkout(Caller("root", b"c"), "q", 1 << 64, 1, 1), outcome.set_result, 30.0, 1)
+    commands.flush(add, ConsumerBatch.since)
+    assert (await outcome).reason is Reason.INTERNAL
 
 
 async def test_the_work_of_one_entry_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,15 +2,20 @@
 
 import asyncio
 import math
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import Any, Final, TypeAlias
+
+import structlog
 
 from sybline import limits
 from sybline.errors import SyblineError
 from sybline.replication.interface import Add
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch
-from sybline.state_machine.replies import AnyReply, Replies
+from sybline.state_machine.replies import AnyReply, Reason, Rejected, Replies
+
+log = structlog.get_logger(__name__)
 
 Outcome: TypeAlias = AnyReply | SyblineError  # An error says whether the command may have been applied.
 OnOutcome: TypeAlias = Callable[[Outcome], None]  # It is called exactly once, and must be quick.
@@ -41,6 +46,7 @@ class Batcher:
         self._kind = kind
         self._batches: list[_Batch] = []
         self._open: dict[int, _Batch] = {}  # The last batch of each deadline class.
+        self._in_flight: OrderedDict[asyncio.Future[AnyReply], Sequence[OnOutcome]] = OrderedDict()
 
     def add(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float, weight: int, size: int = 0) -> None:
         """Add a command. If its weight or size in bytes exceeds that of a batch, it gets an entry of its own."""
@@ -62,10 +68,31 @@ class Batcher:
         self._open.clear()
         for batch in batches:
             if len(batch.commands) > 1 and version >= self._kind.since:
-                forward(add(self._kind(tuple(batch.commands)), deadline_s=batch.deadline_s), batch.callbacks)
+                self._propose(add, self._kind(tuple(batch.commands)), batch.deadline_s, batch.callbacks)
             else:
                 for command, on_outcome in zip(batch.commands, batch.callbacks, strict=True):
-                    forward(add(command, deadline_s=batch.deadline_s), (on_outcome,))
+                    self._propose(add, command, batch.deadline_s, (on_outcome,))
+
+    def _propose(self, add: Add, command: AnyCommand, deadline_s: float, callbacks: Sequence[OnOutcome]) -> None:
+        try:
+            reply = add(command, deadline_s=deadline_s)
+        except (ValueError, OverflowError):
+            # An adapter let through what cannot be encoded. That is a bug, but it must not stop the member (C-9).
+            log.exception("command_not_encoded", command=type(command).__name__)
+            reply = asyncio.get_running_loop().create_future()
+            reply.set_result(Rejected(Reason.INTERNAL, "the command cannot be encoded"))
+        self._in_flight[reply] = callbacks
+        reply.add_done_callback(self._complete)
+
+    def complete_applied(self) -> None:
+        """Pass on the replies that have just arrived. Their futures would do so only in the next loop iteration."""
+        while self._in_flight and (reply := next(iter(self._in_flight))).done():
+            self._complete(reply)
+
+    def _complete(self, reply: "asyncio.Future[AnyReply]") -> None:
+        callbacks = self._in_flight.pop(reply, None)
+        if callbacks is not None:
+            _distribute(callbacks, reply)
 
 
 @lru_cache(maxsize=1)  # All streams have the same deadline.
@@ -73,9 +100,9 @@ def _classify(deadline_s: float) -> int:
     return math.floor(math.log(max(deadline_s, 1e-9), _DEADLINE_FACTOR))
 
 
-def forward(reply: "asyncio.Future[AnyReply]", callbacks: Sequence[OnOutcome]) -> None:
-    """Pass the outcome of a log entry to the callers of its commands."""
-    reply.add_done_callback(partial(_distribute, callbacks))
+def forward(reply: "asyncio.Future[AnyReply]", on_outcome: OnOutcome) -> None:
+    """Pass on the outcome of a command that was proposed directly."""
+    reply.add_done_callback(partial(_distribute, (on_outcome,)))
 
 
 def _distribute(callbacks: Sequence[OnOutcome], future: "asyncio.Future[AnyReply]") -> None:

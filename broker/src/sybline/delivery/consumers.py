@@ -101,7 +101,7 @@ class Consumers:
                 held.append((holder.consumer, ranges))
         for first, last in _cut(sorted(held)):
             command = RenewAll(self._process, first, last, LEASE_MS)
-            forward(self._log.begin(command, deadline_s=RENEW_S), (_leave_to_renewal,))
+            forward(self._log.begin(command, deadline_s=RENEW_S), _leave_to_renewal)
 
 
 def _cut(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:

@@ -57,7 +57,7 @@ class Multiplexer:
         self._submitted = 0  # Commands of consumers since `_counted_since_s`.
         self._counted_since_s = self._busy_until_s = 0.0
         log.add_command_source(self)
-        log.on_applied(self.scheduler.scan, is_awaited=self.scheduler.has_consumers)
+        log.on_applied(self._on_applied, is_awaited=self.scheduler.has_consumers)
 
     # --- for adapters ---
     @property
@@ -111,7 +111,6 @@ class Multiplexer:
             self.submit(command, partial(resolve, reply), deadline_s)
         else:
             return await self._log.propose(command, deadline_s=deadline_s)
-        del command  # A large one would stay in memory beside its encoded copy.
         return unwrap(await reply)
 
     def _waits_for_version(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
@@ -119,7 +118,7 @@ class Multiplexer:
         version = self._machine().version
         if version >= versions.KNOWN or versions.needed_by(command) <= version:
             return False
-        forward(self._log.begin(command, deadline_s=deadline_s), (on_outcome,))
+        forward(self._log.begin(command, deadline_s=deadline_s), on_outcome)
         return True
 
     def defer(self, submit: Callable[[], None]) -> None:
@@ -146,7 +145,12 @@ class Multiplexer:
             self._is_due = True
             self._log.request_flush()
 
-    # --- for the log (CommandSource) ---
+    # --- for the log ---
+    def _on_applied(self) -> None:
+        self._publishes.complete_applied()
+        self._commands.complete_applied()
+        self.scheduler.scan()
+
     def proposed(self, command: AnyCommand) -> None:
         """Observe a command that enters the log ahead of this member's next flush."""
         self._is_due = True

@@ -18,7 +18,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import PageReader
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.state_machine.replies import AnyReply, Reason, Rejected
+from sybline.state_machine.replies import AnyReply
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 
 Replied = Callable[[int, int, AnyReply], None]  # (origin, sequence, reply)
@@ -78,10 +78,10 @@ class MachineState(ReplicatedState):
             raise FailStop(f"entry {index} cannot be read by this version: {versions.too_old(command.version)}")
         origin, sequence = header.origin, header.sequence
         meta = Meta(index, term, header.now_ms, origin, sequence, header.answered_below)
+        errors = self._machine.internal_errors
         reply = self._machine.apply(meta, command)
         self._counters.entries_applied += 1
-        if type(reply) is Rejected and reply.reason is Reason.INTERNAL:
-            self._counters.apply_errors += 1
+        self._counters.apply_errors += self._machine.internal_errors - errors  # A batch may have several.
         self._replied(origin, sequence, reply)
         self.applying_index = None
 
