@@ -85,7 +85,8 @@ def _trouble(status: Json, pods: Iterable[Json], now: str) -> str:
             return str(condition.get("message", "Kubernetes rejects its pod"))
     for pod in pods:
         about = pod["metadata"]
-        readiness = next((each for each in pod.get("status", {}).get("conditions", ()) if each["type"] == "Ready"), {})
+        conditions = pod.get("status", {}).get("conditions", ())
+        readiness: Json = next((each for each in conditions if each["type"] == "Ready"), {})
         if "deletionTimestamp" in about or readiness.get("status") == "True":
             continue
         if trouble := pod_trouble(pod, console.COMPONENT):
