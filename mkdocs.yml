@@ -69,6 +69,7 @@ nav:
       - performance.md
   - Kubernetes and operations:
       - kubernetes.md
+      - kubernetes-resources.md
       - operations/README.md
       - operations/install.md
       - operations/monitoring.md
@@ -97,6 +98,7 @@ nav:
       - reference/metrics.md
       - reference/limits.md
       - reference/crd.md
+      - reference/resources.md
       - aliases.md
       - glossary.md
   - Internals:

@@ -168,6 +168,15 @@ def _crd() -> Iterator[str]:
         yield _table(("field", "type", "default", "meaning"), _fields(schema, ""))
 
 
+def _resources() -> Iterator[str]:
+    for file in ("queue_crd.yaml", "user_crd.yaml"):
+        crd = _read_yaml(f"operator/src/sybline_operator/resource/{file}")["spec"]
+        for part in ("spec", "status"):
+            yield f"## {crd['names']['kind']} {part}"
+            schema = crd["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part]
+            yield _table(("field", "type", "default", "meaning"), _fields(schema, ""))
+
+
 def _fields(schema: dict[str, Any], prefix: str) -> Iterator[tuple[str, ...]]:
     for name, field in schema.get("properties", {}).items():
         kind = ", ".join(f"`{value}`" for value in field.get("enum", ())) or field.get("type", "integer or string")
@@ -188,4 +197,5 @@ REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "limits": _limits,
     "queue-options": _queue_options,
     "crd": _crd,
+    "resources": _resources,
 }

@@ -1,0 +1,169 @@
+"""SyblineQueue: applying, drift, conflicts, tenants and deletion."""
+
+import asyncio
+
+import pytest
+
+from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
+from sybline_operator import limits
+from sybline_operator.topology.backlog import read_backlog
+from sybline_operator.topology.brokers import Brokers, unreachable
+from sybline_operator.topology.resources import NotReady
+from tests.operator.topology_world import CLUSTER, World
+
+QUEUE = "shop.orders"
+
+
+async def test_a_queue_gets_all_its_options_and_then_costs_no_write(world: World) -> None:
+    options = {"maxMessages": 9, "maxBytes": "1Ki", "maxAttempts": 2, "routingKeys": ["shop.a", "shop.b"]}
+    path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"maxMessages": 99})
+    world.user("app", consume=["shop.*"])
+    await world.settle()
+    queue, letters = world.machine.queue(QUEUE), world.machine.queue(f"{QUEUE}-dlq")
+    assert (queue.size, queue.max_bytes, queue.retry_limit, queue.keys) == (9, 1024, 2, ("shop.a", "shop.b"))
+    assert (letters.size, letters.max_bytes) == (99, 1024)
+    world.publish("shop.a")
+    world.restart_operator()
+    world.kube.objects[path]["status"]["countsChangedAt"] = "2025-01-01T00:00:00Z"
+    await world.settle()
+    assert (world.reason(path), world.status(path)["backlog"]) == ("Applied", 1)
+    assert await asyncio.to_thread(read_backlog, world.brokers, "shop", "orders") == 1
+    before = world.kubernetes.writes, world.machine.applied_index
+    await world.settle()
+    assert (world.kubernetes.writes, world.machine.applied_index, world.events()) == (*before, [])
+
+
+async def test_drift_is_repaired_and_reported_but_a_changed_spec_is_no_drift(world: World) -> None:
+    admin, path = world.api.admin, world.queue("orders", maxMessages=5)
+    await world.settle()
+    world.queue("orders", maxMessages=9)
+    await world.settle()
+    assert "lastDrift" not in world.status(path)
+    world.by_hand(ConfigureQueue(admin, QUEUE, 1, -1, 0))
+    world.by_hand(Bind(admin, QUEUE, "other"))
+    world.by_hand(SetQueueAccess(admin, QUEUE, (), ("role:ROOT",)))
+    await world.settle()
+    assert (world.machine.queue(QUEUE).size, world.machine.queue(QUEUE).keys) == (9, (QUEUE,))
+    assert world.machine.access_list(QUEUE) == ((), ("role:ROOT",)), "the spec says nothing about access"
+    assert "messages: 1 -> 9" in world.status(path)["lastDrift"]["message"]
+    world.by_hand(DeleteQueue(admin, QUEUE))
+    await world.settle()
+    assert "its messages are gone" in world.status(path)["lastDrift"]["message"]
+    assert world.events() == ["DriftRepaired"] * 2
+
+
+async def test_an_existing_queue_is_adopted_with_its_messages_unless_it_cannot_match(world: World) -> None:
+    world.by_hand(DeclareQueue(world.api.admin, QUEUE, QUEUE, 5, -1, True))
+    world.publish(QUEUE)
+    path, letters = world.queue("orders"), world.queue("orders-dlq")
+    await world.settle()
+    assert (world.reason(path), world.reason(letters)) == ("InvalidSpec", "Conflict")
+    assert world.machine.queue_owner(QUEUE) is None
+    world.queue("orders", deadLetters=True)
+    await world.settle()
+    assert (world.reason(path), world.status(path)["backlog"], "Adopted" in world.events()) == ("Applied", 1, True)
+
+
+async def test_the_second_resource_of_a_queue_never_deletes_it_and_inherits_it(world: World) -> None:
+    first = world.queue("orders", onDelete="Delete")
+    second = world.queue("a-rival", name=QUEUE, onDelete="Delete")
+    await world.settle()
+    assert (world.reason(first), world.reason(second)) == ("Applied", "Conflict")
+    world.publish(QUEUE)
+    world.delete(second)
+    await world.settle()
+    heir = world.queue("renamed", name=QUEUE)
+    world.delete(first)
+    await world.settle()
+    assert (world.reason(heir), world.machine.ready_messages(QUEUE)) == ("Applied", 1)
+
+
+@pytest.mark.parametrize(
+    ("recorded", "final", "is_seen", "full_stays", "empty_stays"),
+    [
+        ("Retain", "Retain", True, True, True),
+        ("Retain", "Delete", False, True, True),
+        ("Delete", "Retain", True, True, True),
+        ("Delete", "Retain", False, True, False),
+        ("DeleteIfEmpty", "DeleteIfEmpty", True, True, False),
+        ("Retain", "Delete", True, False, False),
+    ],
+)
+async def test_only_a_deletion_that_was_seen_with_delete_destroys_messages(
+    world: World, recorded: str, final: str, *, is_seen: bool, full_stays: bool, empty_stays: bool
+) -> None:
+    for name in ("full", "empty"):
+        world.queue(name, onDelete=recorded)
+    await world.settle()
+    world.publish("shop.full")
+    for name in ("full", "empty"):
+        world.delete(world.queue(name, onDelete=final), is_seen=is_seen)
+    await world.settle()
+    names = world.machine.queue_names()
+    assert ("shop.full" in names, "shop.empty" in names) == (full_stays, empty_stays)
+    world.restart_operator()
+    if full_stays:
+        world.by_hand(Purge(world.api.admin, "shop.full"))
+    await world.settle()
+    assert ("shop.full" in world.machine.queue_names()) == empty_stays
+    assert await world.settle() is None, "nothing is left to manage"
+
+
+async def test_after_a_restore_a_resource_that_is_not_applied_yet_loses_nothing(world: World) -> None:
+    paths = world.queue("orders", onDelete="Delete"), world.user("app")
+    await world.settle()
+    for path in paths:
+        world.delete(path, is_seen=False)
+    world.set_cluster(cluster_uid="8", tenants=[{"namespace": "shop", "prefix": "shop."}])
+    await world.settle()
+    assert (world.machine.queue_names(), "shop.app" in world.machine.user_names()) == ([QUEUE], True)
+
+
+@pytest.mark.parametrize("status", [403, 404])
+async def test_nothing_is_judged_from_a_list_that_failed(world: World, status: int) -> None:
+    world.queue("orders", onDelete="Delete")
+    await world.settle()
+    world.kube.instead = lambda _, path: (status, {}) if path.endswith("/syblinequeues") else None
+    await world.settle()
+    assert world.machine.queue_owner(QUEUE).name == "SyblineQueue shop/orders"
+
+
+async def test_a_cluster_that_is_away_is_a_condition(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = world.queue("orders", onDelete="Delete")
+    await world.settle()
+
+    def fail(_: Brokers, names: object, **__: object) -> None:
+        raise unreachable(names, "no member is ready")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Brokers, "_read_access", fail)
+        assert await world.settle() == limits.TOPOLOGY_RETRY_S
+        assert (world.reason(path), "backlog" in world.status(path)) == ("ClusterUnreachable", False)
+    world.machine._state.version = 2
+    await world.settle()
+    assert world.reason(path) == "MembersTooOld"
+    world.machine._state.version = 3
+    await world.settle()
+    assert (world.reason(path), world.events()) == ("Applied", [])
+    del world.kube.objects[CLUSTER]
+    await world.settle()
+    assert (world.reason(path), world.machine.queue_names()) == ("ClusterNotFound", [QUEUE])
+
+
+async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world: World) -> None:
+    shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
+    paths = world.queue("orders", routingKeys=["billing.paid"]), world.queue("theirs", name="billing.x")
+    await world.settle()
+    assert ({*map(world.reason, paths)}, world.machine.queue_names()) == ({"NotAllowed"}, [])
+    world.set_cluster(tenants=[shop, billing])
+    await world.settle()
+    assert {*map(world.reason, paths)} == {"Applied"}
+    world.set_cluster(tenants=[shop])
+    world.queue("theirs", name="billing.x", onDelete="Delete")
+    await world.settle()
+    assert world.machine.queue(QUEUE).keys == (QUEUE,)
+    with pytest.raises(NotReady, match="may not use"):
+        await asyncio.to_thread(read_backlog, world.brokers, "shop", "theirs")
+    world.delete(paths[1])
+    await world.settle()
+    assert world.machine.queue_names() == ["billing.x", QUEUE]

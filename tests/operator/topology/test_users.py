@@ -1,0 +1,126 @@
+"""SyblineUser: permissions, the Secret, rotation and deletion."""
+
+from typing import Any
+
+import pytest
+
+from sybline.client.url import parse_url
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AssignRole, DeleteUser, SetPassword
+from tests.operator.topology_world import World
+from tests.support.api_server import HANG_S
+
+USER = "shop.app"
+
+
+async def accepts(world: World, password: str) -> bool:
+    credential = world.machine.credential(USER).at(world.api.log.now_ms())
+    hashes = filter(None, (credential.password, credential.previous))
+    return any([await world.api.hasher.verify(password, each, deadline_s=HANG_S) for each in hashes])
+
+
+async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(world: World) -> None:
+    path = world.user("app", publish=["shop.*"], consume=["shop.orders"], commonMetadata={"labels": {"team": "shop"}})
+    await world.settle()
+    values, about = world.secret("app"), world.kube.objects[world.secret_path("app")]["metadata"]
+    url = parse_url(values["SYBLINE_URL"], name="it")
+    assert (url.addresses, url.username, url.password) == (("main.messaging.svc:2221",), USER, values["SYB_PASSWORD"])
+    assert await accepts(world, url.password)
+    assert (about["labels"]["team"], about["ownerReferences"][0]["name"]) == ("shop", "app")
+    assert world.status(path)["secretVersion"] == about["resourceVersion"]
+    assert [world.machine.permits(USER, Action.GET_MESSAGES, each) for each in ("shop.orders", "shop.x")] == [
+        True,
+        False,
+    ]
+    world.user("app", onDelete="Retain")
+    await world.settle()
+    about = world.kube.objects[world.secret_path("app")]["metadata"]
+    assert ("team" in about["labels"], about["ownerReferences"], world.secret("app")) == (False, [], values)
+
+
+async def test_a_secret_that_cannot_be_written_never_costs_the_password_in_use(world: World) -> None:
+    path = world.user("app")
+    await world.settle()
+    old = world.secret("app")["SYB_PASSWORD"]
+    world.kube.instead = lambda method, where: (403, {}) if method == "PATCH" and "/secrets/" in where else None
+    world.user("app", rotatePassword="1")
+    await world.settle()
+    assert (world.reason(path), await accepts(world, old)) == ("SecretNotWritten", True)
+    world.kube.instead = lambda *_: None
+    await world.settle()
+    new = world.secret("app")["SYB_PASSWORD"]
+    assert (new != old, await accepts(world, old), await accepts(world, new)) == (True, True, True)
+    assert "previousPasswordUntil" in world.status(path)
+    world.user("app")
+    await world.settle()
+    assert world.secret("app")["SYB_PASSWORD"] == new, "removing the field rotates nothing"
+
+
+async def test_a_given_password_is_followed(world: World) -> None:
+    path = world.user("app", passwordFrom={"name": "vault"})
+    await world.settle()
+    assert (world.reason(path), world.machine.credential(USER)) == ("PasswordMissing", None)
+    for password in ("first@/", "second"):
+        world.put_secret("vault", f"{password}\n")
+        await world.settle()
+        assert parse_url(world.secret("app")["SYBLINE_URL"], name="it").password == password
+    assert [await accepts(world, each) for each in ("first@/", "second")] == [True, True]
+
+
+async def test_drift_is_repaired_but_a_disabled_user_stays_disabled(world: World) -> None:
+    admin, path = world.api.admin, world.user("app")
+    await world.settle()
+    password, other = world.secret("app")["SYB_PASSWORD"], await world.api.hasher.hash("other", deadline_s=HANG_S)
+    for command, text in (
+        (SetPassword(admin, USER, other), "another password"),
+        (AssignRole(admin, USER, "ADMIN"), "had the roles"),
+        (DeleteUser(admin, USER), "was missing"),
+    ):
+        world.by_hand(command)
+        await world.settle()
+        assert text in world.status(path)["lastDrift"]["message"]
+        assert (await accepts(world, password), await accepts(world, "other")) == (True, False)
+        assert world.machine.roles_of(USER) == (f"user.{USER}",)
+    del world.kube.objects[world.secret_path("app")]
+    world.by_hand(AssignRole(admin, USER, "DENY"))
+    await world.settle()
+    assert (world.reason(path), "DENY" in world.machine.roles_of(USER)) == ("Disabled", True)
+    assert [await accepts(world, each) for each in (password, world.secret("app")["SYB_PASSWORD"])] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("spec", "reason"),
+    [
+        ({"consume": ["shop*"]}, "NotAllowed"),
+        ({"manage": ["*"]}, "NotAllowed"),
+        ({"roles": ["CONSUMER"]}, "NotAllowed"),
+        ({"username": "billing"}, "NotAllowed"),
+        ({"username": "shop.boss"}, "Conflict"),
+        ({"secretName": "theirs"}, "SecretConflict"),
+        ({"commonMetadata": {"labels": {"a b": ""}}}, "InvalidSpec"),
+    ],
+)
+async def test_a_user_that_may_not_exist_changes_nothing(world: World, spec: dict[str, Any], reason: str) -> None:
+    await world.api.add_user("shop.boss", "ROOT")
+    world.put_secret("theirs", "kept")
+    path, before = world.user("app", **spec), list(world.machine.credentials())
+    await world.settle()
+    assert (world.reason(path), list(world.machine.credentials())) == (reason, before)
+    assert (world.secret("theirs"), world.secret_path("app") in world.kube.objects) == ({"password": "kept"}, False)
+
+
+async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(world: World) -> None:
+    path = world.user("app", publish=["shop.*"])
+    await world.settle()
+    world.set_cluster()
+    await world.settle()
+    assert (world.reason(path), world.machine.permits(USER, Action.SUBMIT_MESSAGE)) == ("NotAllowed", False)
+
+
+@pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])
+async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, policy: str, *, stays: bool) -> None:
+    path = world.user("app", onDelete=policy)
+    await world.settle()
+    world.delete(path, is_seen=False)
+    await world.settle()
+    assert (USER in world.machine.user_names(), world.machine.user_owner(USER)) == (stays, None)
