@@ -26,6 +26,7 @@ from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable,
 log = structlog.get_logger(__name__)
 M = TypeVar("M", bound=Message)
 _CONFLICTS: Final = ("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED")
+_CAUSES: Final = {"DISK_FULL": "a disk is full", "OVERLOADED": "it is overloaded"}
 
 
 class Rejected(NotReady):
@@ -70,7 +71,7 @@ class Broker:
             if isinstance(error, AuthenticationError) or "failed logins" in str(error):
                 why = f"members reject the login in the Secret {self.names.admin_secret}"
             elif isinstance(error, UnavailableError | ClosedError):
-                why = "no member with a leader responds"
+                why = _CAUSES.get(error.reason, "no member with a leader responds")
             else:
                 raise Rejected(error) from error
             where = {"namespace": self.names.namespace, "cluster": self.names.cluster}

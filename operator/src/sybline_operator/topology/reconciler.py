@@ -16,7 +16,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.resource.topology import QUEUE_KIND, Scope
 from sybline_operator.tls.material import CA_KEY
-from sybline_operator.topology.brokers import Brokers, Rejected, has_tls, unreachable
+from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
 from sybline_operator.topology.index import Index, Owned
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.orphans import collect_queue, collect_user
@@ -168,6 +168,8 @@ class _Reconcile:
             if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
                 is_stale = True
                 continue
+            if isinstance(problem, ClusterUnavailable):  # Every further call would wait for its timeout, too.
+                return limits.TOPOLOGY_RETRY_S
             progress.checked.add(mark)
             if problem is not None:
                 progress.failed.add(mark)
@@ -189,8 +191,6 @@ class _Reconcile:
                 apply_queue(topology, resource, outcome)
             else:
                 apply_user(self._api, topology, resource, outcome, self._ca)
-        except ClusterUnavailable:
-            raise
         except NotReady as error:
             return error
         except ApiError as error:
@@ -207,7 +207,7 @@ class _Reconcile:
         names = self._topology.broker.names
         found = self._api.get("v1", "ConfigMap", names.namespace, names.client_ca_config_map) or {}
         if not (ca := found.get("data", {}).get(CA_KEY)):
-            raise unreachable(names, f"the ConfigMap {names.client_ca_config_map} has no CA")
+            raise NotReady(Reason.SECRET_NOT_WRITTEN, f"the cluster's ConfigMap {names.client_ca_config_map} has no CA")
         return str(ca)
 
     # --- objects without a resource ---
