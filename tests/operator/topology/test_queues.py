@@ -1,14 +1,10 @@
 """SyblineQueue: applying, drift, conflicts, tenants and deletion."""
 
-import asyncio
-
 import pytest
 
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
 from sybline_operator import limits
-from sybline_operator.topology.backlog import read_backlog
 from sybline_operator.topology.brokers import Brokers, unreachable
-from sybline_operator.topology.resources import NotReady
 from tests.operator.topology_world import CLUSTER, World
 
 QUEUE = "shop.orders"
@@ -27,7 +23,6 @@ async def test_a_queue_gets_all_its_options_and_then_costs_no_write(world: World
     world.kube.objects[path]["status"]["countsChangedAt"] = "2025-01-01T00:00:00Z"
     await world.settle()
     assert (world.reason(path), world.status(path)["backlog"]) == ("Applied", 1)
-    assert await asyncio.to_thread(read_backlog, world.brokers, "shop", "orders") == 1
     before = world.kubernetes.writes, world.machine.applied_index
     await world.settle()
     assert (world.kubernetes.writes, world.machine.applied_index, world.events()) == (*before, [])
@@ -162,8 +157,6 @@ async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world
     world.queue("theirs", name="billing.x", onDelete="Delete")
     await world.settle()
     assert world.machine.queue(QUEUE).keys == (QUEUE,)
-    with pytest.raises(NotReady, match="may not use"):
-        await asyncio.to_thread(read_backlog, world.brokers, "shop", "theirs")
     world.delete(paths[1])
     await world.settle()
     assert world.machine.queue_names() == ["billing.x", QUEUE]

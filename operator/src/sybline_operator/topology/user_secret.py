@@ -92,7 +92,7 @@ class UserSecret:
             **({environment.CA_VARIABLE: ca} if ca else {}),
         }
         owner = {"apiVersion": API_VERSION, "kind": resource.kind, "name": resource.name, "controller": True}
-        about = {
+        about: Json = {
             "name": self.name,
             "namespace": resource.namespace,
             "labels": {"app.kubernetes.io/managed-by": FIELD_MANAGER},
