@@ -23,6 +23,7 @@ async def secured(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
         await api.add_user("ann", "ROOT")
         monkeypatch.setenv("SYBLINE_URL", f"sybline://ann:ann@{api.address}")
         monkeypatch.setenv("SYB_CA", authority.pem.decode())
+        monkeypatch.setenv("SYBLINE_DEFAULT__MEMBER__DATA_DIR", "/data")  # as in the image
         yield api
 
 

@@ -27,7 +27,7 @@ from sybline.cli.profiles import (
 )
 from sybline.client import environment as variables
 from sybline.client.access import Access, Certificates, load_certificates
-from sybline.client.environment import PASSWORD_VARIABLE, URL_VARIABLE, USER_VARIABLE
+from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.client.url import Url
 from sybline.util.text import trim, trim_path
 
@@ -63,7 +63,7 @@ class OwnMember:
 def find_own_member(environment: Mapping[str, str]) -> tuple[OwnMember | None, str]:
     """Return the local member, or the reason why its settings are invalid. Both are empty if there is no member."""
     file = OPERATOR_CONFIG if "SYBLINE_CONFIG" not in environment and OPERATOR_CONFIG.exists() else None
-    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment.keys() - {URL_VARIABLE}):
+    if file is None and not any(name.startswith(_MEMBER_VARIABLES) for name in environment):
         return None, ""
     try:
         from sybline.config import ConfigError, load_settings
@@ -258,8 +258,11 @@ def _find_defaults(arguments: argparse.Namespace) -> tuple[OwnMember | None, str
             known = ", ".join(list_profiles(os.environ)) or "none"
             raise UsageError(f"there is no login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
-        own, problem = find_own_member(os.environ)
-        url = None if own else _read_url()
+        # Variables alone do not override a URL: the image sets one, and Kubernetes adds some for a Service "sybline".
+        has_member_file = "SYBLINE_CONFIG" in os.environ or OPERATOR_CONFIG.exists()
+        url = None if has_member_file else _read_url()
+        if url is None:
+            own, problem = find_own_member(os.environ)
         profile = None if own or problem or url else read_profile(DEFAULT_PROFILE, os.environ)
     if profile is not None:
         _take_certificates(arguments, profile)
