@@ -76,9 +76,11 @@ imports: sync
 proto: sync  ## regenerate the code of the wire contracts
 	$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=broker/src --pyi_out=broker/src \
 	  --grpc_python_out=broker/src $$(find proto -name '*.proto')
+	$(BIN)/python -m grpc_tools.protoc -Ioperator/src --python_out=operator/src --pyi_out=operator/src \
+	  --grpc_python_out=operator/src operator/src/sybline_operator/scaler/keda.proto
 	$(BIN)/python -m tests.broker.test_contract
 
-PROTO_MADE := broker/src/sybline/v1 tests/data/contract.txt
+PROTO_MADE := broker/src/sybline/v1 operator/src/sybline_operator/scaler/keda_pb2* tests/data/contract.txt
 proto-check: proto
 	@git diff --exit-code -- $(PROTO_MADE) || { echo "What is made from proto/ was not up to date. It is now: commit $(PROTO_MADE)."; exit 1; }
 

@@ -70,6 +70,7 @@ nav:
   - Kubernetes and operations:
       - kubernetes.md
       - kubernetes-resources.md
+      - autoscaling.md
       - operations/README.md
       - operations/install.md
       - operations/monitoring.md
