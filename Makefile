@@ -173,6 +173,10 @@ e2e-crash: LONG = 1
 e2e-crash: sync  ## the operator killed at every step of every workflow; as e2e, ONLY=regular expression
 	$(E2E) e2e-crash-here
 
+e2e-tenants: LONG = 1
+e2e-tenants: sync  ## queues and users across namespaces, 1,000 of them, and without an operator; as e2e-crash
+	$(E2E) e2e-tenants-here
+
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down
 
@@ -181,6 +185,9 @@ e2e-here:  # with SYBLINE_E2E_… set
 	$(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e \
 	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" --durations=5
 	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
+
+e2e-tenants-here:
+	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
