@@ -70,6 +70,8 @@ jobs:
             while read -r pods node; do sudo ip route replace "$pods" via "$node"; done
       - if: matrix.suite == 'crash'
         run: make e2e-crash
+      - if: matrix.suite == 'crash'
+        run: make e2e-tenants
       - name: Show the report
         if: always() && hashFiles('build/e2e/report.md') != ''
         run: cat build/e2e/report.md >>"$GITHUB_STEP_SUMMARY"
