@@ -9,6 +9,7 @@ import contextlib
 import itertools
 import random
 import time
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -54,7 +55,7 @@ class Disconnected(Exception):
 
 
 @dataclass
-class Pod:
+class Pod(ABC):
     """A program of one user on one queue."""
 
     load: Load
@@ -79,8 +80,9 @@ class Pod:
         finally:
             await self._disconnect()
 
+    @abstractmethod
     async def _work(self) -> None:
-        raise NotImplementedError
+        """Publish or consume until the load stops."""
 
     async def _try(self, call: Callable[[Client], Awaitable[T]]) -> tuple[str, T | None]:
         """Return the outcome and the result of a call. After a failure, the next call goes to the next member.
@@ -139,9 +141,9 @@ class Publisher(Pod):
             self.load.confirmed += outcome == OK
             self.served += outcome == OK
 
+    @abstractmethod
     async def _send(self, client: Client, queue: str, tag: str, sequence: int) -> str:
         """Return the name of the status code of one message."""
-        raise NotImplementedError
 
     def _body(self, tag: str) -> bytes:
         return build_body(tag, self.load.settings.body_bytes)
@@ -167,16 +169,12 @@ class StreamPublisher(Publisher):
 
     _stream: tuple[Client, Stream] | None = None
 
-    def producer(self) -> bytes:
-        """Return the producer id."""
-        return f"{self.name}-{self.load.seed}".encode()
-
     async def _send(self, client: Client, queue: str, tag: str, sequence: int) -> str:
         if self._stream is None or self._stream[0] is not client:
             self._stream = client, await self._connection.enter_async_context(stream(client, "Publish"))
         publish, body = self._stream[1], self._body(tag)
         frame = pb.PublishRequest(
-            producer=self.producer(), sequence=sequence, routing_keys=[queue], sizes=[len(body)], bodies=body
+            producer=self.name.encode(), sequence=sequence, routing_keys=[queue], sizes=[len(body)], bodies=body
         )
         async with asyncio.timeout(TIMEOUT_S):
             await publish.write(frame)

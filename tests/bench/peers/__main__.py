@@ -157,8 +157,8 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")
-    if arguments.page:
-        arguments.page.write_text(page.updated(arguments.page.read_text(), where, rows, results))
+    if arguments.docs:
+        page.update_docs(ROOT / "docs", where, rows, results)
     return run.failures
 
 
@@ -181,7 +181,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=45, help="time limit (default: 45)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
-    parser.add_argument("--page", type=Path, metavar="FILE", help="replace the tables of docs/performance.md")
+    parser.add_argument("--docs", action="store_true", help="replace the tables of performance.md and sizing.md")
     parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
     if "release" in arguments.only and not arguments.release:

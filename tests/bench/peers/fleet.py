@@ -11,11 +11,12 @@ from pathlib import Path
 from statistics import mean
 
 from tests.bench.machine import cpu_s, resident_mib
-from tests.bench.peers.brokers import Broker
+from tests.bench.peers.brokers import MEMBERS, Broker
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 
 FLEET, COST, CONSUMERS = "Fleet", "Cost per message", "Many consumers"
+CAPACITY = "Capacity"  # of docs/sizing.md; only Sybline has it
 FLOW_S = 3.0
 IDLE_S = 10.0  # of each phase; longer than any interval of keepalives and lease renewals
 RUN_S_MAX = 480.0  # besides the measured phases; the program's own timeouts are shorter
@@ -101,6 +102,7 @@ def flow_figures(counted: Mapping[str, float], first: Mark, last: Mark) -> dict[
     figures |= {"client_us": 1e6 * (last.client_cpu_s - first.client_cpu_s) / messages, "mib": last.largest_mib}
     if first.log_index is not None and last.log_index is not None:
         figures["entries"] = (last.log_index - first.log_index) / messages
+        figures["per_core_s"] = 1e6 / max(used)
     return figures
 
 
@@ -118,7 +120,7 @@ def _flow(name: str, title: str, *flags: str, rate: int = 0) -> Scenario:
             "received_p99_ms": Row(f"{title}: publish to receive, p99", "ms", FLEET),
         }
     else:
-        rows = {"per_s": Row(title, "/s", FLEET)}
+        rows = {"per_s": Row(title, "/s", FLEET), "per_core_s": Row(f"{title}: messages per core", "/s", CAPACITY)}
     rows["members_us"] = Row(f"{title}: CPU of all members", "µs", COST)
     rows["entries"] = Row(f"{title}: log entries", "", COST)
 
@@ -136,6 +138,8 @@ def _idle(name: str, consumers: int) -> Scenario:
         rows[f"{phase}_cores"] = Row(f"… CPU of all members {text}", "cores", CONSUMERS)
     rows["mib_before"] = Row("… largest member before they connect", "MiB", CONSUMERS)
     rows["mib"] = Row("… largest member at the end", "MiB", CONSUMERS)
+    rows["per_core"] = Row("connections of a member per core", "consumers", CAPACITY)
+    rows["per_mib"] = Row("connections of a member per MiB", "consumers", CAPACITY)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
         figures, marks = await _run(broker, setup, IDLE_S, "-scenario=idle", f"-consumers={consumers}", *WAITING)
@@ -146,6 +150,9 @@ def _idle(name: str, consumers: int) -> Scenario:
             if first.log_index is not None and last.log_index is not None:
                 figures[f"{phase}_entries"] = (last.log_index - first.log_index) / seconds
         figures |= {"mib_before": marks["connect"].largest_mib, "mib": marks["end"].largest_mib}
+        if broker.kind == "ours":
+            figures["per_core"] = consumers / figures["hold_cores"]
+            figures["per_mib"] = consumers / MEMBERS / (figures["mib"] - figures["mib_before"])
         return _scenario_values(broker, name, figures, rows)
 
     return Scenario(name, tuple(rows.values()), measure, spoils_cluster=True)

@@ -1,4 +1,4 @@
-"""Keeps the results of several commands in a file, and writes their tables into docs/performance.md."""
+"""Keeps the results of several commands in a file, and writes their tables into the docs."""
 
 import json
 import re
@@ -7,6 +7,7 @@ from dataclasses import astuple
 from pathlib import Path
 
 from tests.bench.peers import table
+from tests.bench.peers.fleet import CAPACITY
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
@@ -21,20 +22,20 @@ def merge(path: Path, results: Results) -> Results:
     return merged
 
 
-def updated(page: str, machine: str, rows: Sequence[Row], results: Results) -> str:
-    """Return the page with each table that was measured beside a peer, without the columns of a release.
+def update_docs(docs: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
+    """Replace the table of the sizing page, and each table that was measured beside a peer. A release is left out.
 
     Raises:
-        ValueError: the page has no place for a table or for the machine.
+        ValueError: a page has no place for a table or for the machine.
     """
-    compared = {row.table for column, row in results if column.kind == "peer"}
     shown = {(column, row): values for (column, row), values in results.items() if column.kind != "release"}
-    page = _replace(page, rf"^(){MEASURED_ON}.*\n", [MEASURED_ON + machine])
-    for name in sorted(compared):
+    names = {row.table for column, row in shown if column.kind == "peer" or row.table == CAPACITY}
+    for name in sorted(names):
+        path = docs / ("sizing.md" if name == CAPACITY else "performance.md")
         lines: list[str] = []
         table.write(Report(lines.append), table.columns_of(name, shown), [r for r in rows if r.table == name], shown)
-        page = _replace(page, rf"^(### {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+", lines)
-    return page
+        page = _replace(path.read_text(), rf"^(### {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+", lines)
+        path.write_text(_replace(page, rf"^(){MEASURED_ON}.*\n", [MEASURED_ON + machine]))
 
 
 def _replace(page: str, pattern: str, lines: Sequence[str]) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
@@ -123,7 +124,7 @@ def test_the_costs_of_a_flow_are_per_message_that_went_in_and_out() -> None:
     counted = {"seconds": 2.0, "confirmed": 1_100.0, "received": 900.0, "received_p50_ms": 7.0}
     first, last = Mark(0.0, [1.0, 1.0, 1.0], 5.0, 80.0, 100.0), Mark(2.0, [1.4, 1.1, 1.3], 5.1, 90.0, 350.0)
     assert flow_figures(counted, first, last) == pytest.approx(
-        {"per_s": 500, "received_p50_ms": 7, "entries": 0.25, "mib": 90}
+        {"per_s": 500, "received_p50_ms": 7, "entries": 0.25, "per_core_s": 2_500, "mib": 90}
         | {"members_us": 800, "leader_us": 400, "follower_us": 200, "client_us": 100}
     )
     with pytest.raises(RuntimeError, match="no message passed"):
@@ -153,18 +154,23 @@ def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_
     assert page.merge(tmp_path / "results", {(OURS, TIME): [3.0]}) == {(OURS, RATE): [1.0], (OURS, TIME): [3.0]}
 
 
-def test_the_performance_page_has_a_place_for_every_table_and_keeps_its_text() -> None:
-    before = (installing.ROOT / "docs" / "performance.md").read_text()
-    rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
-    after = page.updated(before, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
-    assert after.count("| 77 | 77 | 1.00 |") == len(rows)
-    assert "Measured on a test.\n" in after
+def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Path) -> None:
+    pages = [Path(shutil.copy(installing.ROOT / "docs" / name, tmp_path)) for name in ("performance.md", "sizing.md")]
 
-    def text(markdown: str) -> list[str]:
-        return [line for line in markdown.splitlines() if not line.startswith(("|", page.MEASURED_ON))]
+    def lines() -> list[str]:
+        return [line for path in pages for line in path.read_text().splitlines()]
 
-    assert text(after) == text(before)
-    assert page.updated(after, "a test.", rows, {(OURS, rows[0]): [5.0]}) == after, "without a peer, a table stays"
+    def prose(lines: list[str]) -> list[str]:
+        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON))]
+
+    before, rows = lines(), [row for scenario in plans.SCENARIOS for row in scenario.rows]
+    page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
+    after = lines()
+    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(rows)
+    assert after.count("Measured on a test.") == len(pages)
+    assert prose(after) == prose(before)
+    page.update_docs(tmp_path, "another machine.", rows, {(OURS, rows[0]): [5.0]})
+    assert lines() == after, "without a peer, a comparison stays"
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
