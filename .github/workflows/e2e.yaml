@@ -57,6 +57,11 @@ jobs:
           echo "$GOBIN" >>"$GITHUB_PATH"
       - run: make sync
       - run: make base  # so that the images are tested on what releases are built on
+      - if: matrix.suite != 'core'
+        name: Install SeaweedFS, the S3 server of the backup scenarios
+        run: |
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/s3" --override-channels -c conda-forge seaweedfs
+          echo "$RUNNER_TEMP/s3/bin" >>"$GITHUB_PATH"
       - if: matrix.suite == 'core'
         run: make e2e
       - if: matrix.suite == 'long'

@@ -12,7 +12,7 @@ from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, SEED_KEY
 from sybline_operator.names import CLUSTER_LABEL, RECOVER_ANNOTATION, Names
 from sybline_operator.planning.losses import TOO_FEW_VOTERS
 from sybline_operator.planning.observation import RecoveryRecord
-from tests.e2e import crash_resources
+from tests.e2e import crash_backups, crash_resources
 from tests.e2e.kube import Json, Kube, wait_for
 from tests.e2e.life import Life, reason_in
 from tests.e2e.scenarios.starts import only_one_fits
@@ -256,6 +256,31 @@ WORKFLOWS: Final = (
         ("before-collect",),
         before=crash_resources.declare_doomed,
         verify=crash_resources.check_doomed,
+    ),
+    Workflow(
+        "back up",
+        1,
+        1,
+        crash_backups.ask_for_backup,
+        ("after-CreateBackupJob", "before-ReportBackup"),
+        on_one_passage=True,
+        before=crash_backups.configure_backups,
+        verify=crash_backups.check_backup,
+    ),
+    Workflow(
+        "restore",
+        1,
+        1,
+        lambda life: crash_backups.lose_and_apply(life, resource(life, 1)),
+        (
+            *around("CreateRestoreClaim"),
+            *("after-CreateRestoreJob", "after-RecordRestore", "after-DeleteRestoreJob", "after-FinishRestore"),
+            *around("SetReplicas", "RecordFounding"),
+        ),
+        on_one_passage=True,
+        before=crash_backups.back_up_messages,
+        verify=crash_backups.check_restore,
+        keeps_identity=False,
     ),
     Workflow("grow 1 to 3", 1, 3, scale(3), around("SetReplicas", "AddMember", "PromoteMember"), is_served=True),
     Workflow("shrink 3 to 1", 3, 1, scale(1), around("RemoveMember", "SetReplicas", "DeleteClaim"), is_served=True),

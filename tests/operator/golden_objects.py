@@ -13,7 +13,16 @@ from typing import Any, Final
 import yaml
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests import certificates, configuration, console, disruption, monitoring, network, workload
+from sybline_operator.manifests import (
+    backup,
+    certificates,
+    configuration,
+    console,
+    disruption,
+    monitoring,
+    network,
+    workload,
+)
 from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.names import KIND, Names
 from sybline_operator.resource.parsing import parse_spec
@@ -105,6 +114,10 @@ def children(cluster: str, spec: Json) -> list[Json]:
             generation=1,
         ),
     ]
+    if asked.backup is not None:
+        objects.append(backup.cron_job(wanted, asked.backup))
+    if (source := asked.bootstrap.source) is not None:
+        objects += [backup.restore_claim(wanted), backup.restore_job(wanted, source, voters=asked.replicas // 2 + 1)]
     if asked.network_policy.enabled:
         objects.append(network.network_policy(wanted))
     if asked.monitoring.pod_monitor:

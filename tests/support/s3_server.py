@@ -78,22 +78,23 @@ def create_bucket(endpoint: str, is_running: Any = lambda: True) -> Any:
 
 
 class S3Server:
-    """One server on loopback with the bucket BUCKET. Use it as a context."""
+    """One server, by default on loopback, with the bucket BUCKET. Use it as a context."""
 
-    def __init__(self, directory: Path, *, data: Path | None = None) -> None:
+    def __init__(self, directory: Path, *, data: Path | None = None, host: str = "127.0.0.1") -> None:
         """`data` holds the objects' content, if that is to be on a file system of its own."""
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "s3.json").write_text(IDENTITIES)
         ports = {
             f"{part}.port{kind}": free_port() for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")
         }
-        self.endpoint = f"http://127.0.0.1:{ports['s3.port']}"
+        self.endpoint = f"http://{host}:{ports['s3.port']}"
         self._directory = directory
         self._command = [
             weed(),
             f"-logdir={directory}",
             *server_arguments(data or directory, directory / "s3.json"),
             f"-master.dir={directory}",
+            f"-s3.ip.bind={host}",
             *(f"-{name}={port}" for name, port in ports.items()),
         ]
 

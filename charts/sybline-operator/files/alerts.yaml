@@ -53,6 +53,20 @@ groups:
         annotations:
           summary: "The spec of {{ $labels.namespace }}/{{ $labels.cluster }} cannot be applied: see its conditions"
           runbook_url: docs/operations/operator.md#events
+      - alert: SyblineBackupTooOld
+        expr: sybline_operator_backup_age_seconds > sybline_operator_backup_max_age_seconds
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has had no successful backup for {{ $value | humanizeDuration }}"
+          runbook_url: docs/operations/backup.md#monitoring
+      - alert: SyblineBackupFails
+        expr: sybline_operator_backup_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.namespace }}/{{ $labels.cluster }} failed: see its condition BackedUp"
+          runbook_url: docs/operations/backup.md#monitoring
       - alert: SyblineCertificateEnds
         expr: min by (namespace, cluster, kind) (sybline_operator_certificate_not_after_seconds) - time() < 7 * 86400
         for: 15m

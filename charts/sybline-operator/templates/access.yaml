@@ -1,5 +1,5 @@
 {{- if .Values.crd.install }}
-# Users who may view or edit a namespace may also view or edit its clusters, queues and users.
+# Users who may view or edit a namespace may also view or edit its clusters, queues, users and backups.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -12,7 +12,7 @@ rules:
     resources: [syblineclusters, syblineclusters/status, syblineclusters/scale]
     verbs: [get, list, watch]
   - apiGroups: [sybline.io]
-    resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status]
+    resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status, syblinebackups, syblinebackups/status]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -24,6 +24,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [sybline.io]
-    resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers]
+    resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers, syblinebackups]
     verbs: [create, update, patch, delete, deletecollection]
 {{- end }}

@@ -36,6 +36,7 @@ spec:
         - {name: Tolerates, type: string, jsonPath: .status.tolerates.summary}
         - {name: Observed, type: date, jsonPath: .status.observedAt}
         - {name: Status, type: string, jsonPath: .status.phase}
+        - {name: Last backup, type: date, jsonPath: .status.backup.lastSuccess.time, priority: 1}
         - {name: Restart, type: string, jsonPath: .status.pendingRestart.cause, priority: 1}
         - {name: Certificate until, type: string, jsonPath: .status.tls.notAfter, priority: 1}
         - {name: Image, type: string, jsonPath: .status.image, priority: 1}
@@ -782,6 +783,70 @@ spec:
                         type: string
                         maxLength: 128
                         pattern: ^[^,*\s]*$
+                backup:
+                  description: >-
+                    Online backups to S3, on a schedule and for each SyblineBackup. Changing it restarts no member.
+                  type: object
+                  required: [s3]
+                  properties:
+                    s3: &s3
+                      description: Where backups are stored.
+                      type: object
+                      required: [url, secretName]
+                      properties:
+                        url: {type: string, maxLength: 512, pattern: '^s3://[A-Za-z0-9][A-Za-z0-9_.-]+(/\S*)?$', description: "The location, as s3://BUCKET/PREFIX. The bucket must exist."}
+                        secretName: &secret-name {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$', description: "Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Only Jobs read it, not members."}
+                        endpoint: {type: string, maxLength: 512, pattern: '^https?://[^\s/@]+(/\S*)?$', description: URL of the S3 server. Defaults to Amazon S3.}
+                        region: {type: string, maxLength: 63, pattern: '^[A-Za-z0-9-]+$', default: us-east-1, description: Region of the bucket.}
+                        caSecretRef:
+                          description: CAs that verify the S3 server, instead of the public ones.
+                          type: object
+                          required: [name]
+                          properties:
+                            name: {<<: *secret-name, description: Name of the Secret.}
+                            key: {type: string, maxLength: 253, pattern: '^[-._a-zA-Z0-9]+$', default: ca.crt, description: Key of the PEM file.}
+                    schedule:
+                      description: >-
+                        When to back up, as in a CronJob: five fields such as "0 3 * * *", or @daily. If absent, backups
+                        are taken only on request.
+                      type: string
+                      maxLength: 128
+                      x-kubernetes-validations:
+                        - rule: self.matches('^(@.+|[^ ]+( +[^ ]+){4})$')
+                          message: a schedule has five fields (minute, hour, day, month, weekday), or is a name such as @daily
+                    timeZone: {type: string, maxLength: 64, default: UTC, description: "Time zone of the schedule, such as Europe/Berlin."}
+                    suspend: {type: boolean, default: false, description: Suspends the schedule.}
+                    keep: {type: integer, minimum: 1, maximum: 10000, default: 14, description: "Number of backups to keep, scheduled and requested ones together. Those of a cluster that this one was restored from are never deleted."}
+                    rateMiBPerSecond: {type: integer, minimum: 1, maximum: 100000, default: 64, description: Rate limit of a backup.}
+                    timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 6h, description: A backup fails after this time.}
+                    maxAge: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 26h, description: "With a schedule, the condition BackedUp and an alert report a last backup that is older than this. Raise it if you back up less often than daily."}
+                    certificateSecretName: {<<: *secret-name, description: "Secret with tls.crt and tls.key for the backup Jobs. Required if tls.clientAuth is Required."}
+                    resources:
+                      description: Compute resources of backup and restore Jobs. Defaults to requests of 50m CPU and 128Mi memory.
+                      type: object
+                      properties: *resources
+                bootstrap:
+                  description: How a new cluster begins. It has no effect on a cluster that has disks.
+                  type: object
+                  properties:
+                    from:
+                      description: >-
+                        Restores a backup instead of starting empty. The source cluster may have had another name, but
+                        must have had the same pepper.
+                      type: object
+                      properties:
+                        s3:
+                          <<: *s3
+                          description: Where the backup is stored. Defaults to backup.s3.
+                        backup: {type: string, maxLength: 64, pattern: '^(latest|[0-9]{8}T[0-9]{6}Z-[0-9]+)$', default: latest, description: "Id of the backup, or latest."}
+                        clusterId: {type: string, maxLength: 253, pattern: '^\S+$', description: "Source cluster as NAMESPACE.NAME, if several share the location. Defaults to this cluster, or else to the only one."}
+                        ifNone:
+                          description: >-
+                            What happens if the location has no backup at all. Empty starts an empty cluster, so that
+                            the same manifest serves for the first installation. An unreachable store always fails.
+                          type: string
+                          enum: [Fail, Empty]
+                          default: Fail
                 paused:
                   description: Pauses reconciliation. Members keep serving.
                   type: boolean
@@ -804,6 +869,37 @@ spec:
                 leader: {type: string, description: Pod of the current leader.}
                 stateVersion: {type: integer, description: "Version of the replicated state. It rises once all members support the next version, for example after an upgrade. Absent if the members do not report it."}
                 stateVersionHeldBackBecause: {type: string, description: "The members that prevent a higher stateVersion, such as a member that still runs the earlier release. Empty if there is none."}
+                backup:
+                  description: State of the backups. Absent without spec.backup.
+                  type: object
+                  properties:
+                    since: {type: string, format: date-time, description: When spec.backup was first seen.}
+                    lastSuccessAge: {type: string, description: "Age of the last successful backup, in hours."}
+                    maxAgeSeconds: {type: integer, format: int64, description: "The effective spec.backup.maxAge. Absent without a schedule."}
+                    lastSuccess:
+                      description: The last successful backup.
+                      type: object
+                      properties:
+                        id: {type: string, description: "Id of the backup, for spec.bootstrap.from.backup."}
+                        time: {type: string, format: date-time, description: The backup has everything that was confirmed before this time.}
+                        finishedAt: {type: string, format: date-time, description: When its Job ended.}
+                        bytes: {type: integer, format: int64, description: Size of the backup.}
+                        uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
+                        seconds: {type: number, description: Duration of the backup.}
+                        warning: {type: string, description: Why expired backups could not be deleted.}
+                    lastFailure:
+                      description: The last failed backup.
+                      type: object
+                      properties:
+                        finishedAt: {type: string, format: date-time, description: When its Job ended.}
+                        message: {type: string, description: Why it failed.}
+                restoredFrom:
+                  description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.
+                  type: object
+                  properties:
+                    backup: {type: string, description: "Id of the backup. Empty if there was none, and the cluster began empty."}
+                    time: {type: string, format: date-time, description: Later publishes and acks are not in the backup.}
+                    clusterId: {type: string, description: The cluster that the backup was taken from.}
                 tolerates:
                   description: Number of simultaneous failures that the cluster tolerates now, in the worst case.
                   type: object
@@ -913,6 +1009,92 @@ spec:
                       message: {type: string, description: Human-readable details.}
                       observedGeneration: {type: integer, format: int64, description: The generation of the resource that the condition is about.}
                       lastTransitionTime: {type: string, format: date-time, description: Time of the last change of status.}
+---
+# The definition of SyblineBackup.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblinebackups.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineBackup
+    listKind: SyblineBackupList
+    plural: syblinebackups
+    singular: syblinebackup
+    shortNames: [sybb]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - {name: Cluster, type: string, jsonPath: .spec.cluster.name}
+        - {name: Phase, type: string, jsonPath: .status.phase}
+        - {name: Backup, type: string, jsonPath: .status.id}
+        - {name: Bytes, type: integer, jsonPath: .status.bytes}
+        - {name: Message, type: string, jsonPath: .status.message}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: >-
+            A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes a
+            backup.
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              description: What to back up. It cannot be changed.
+              type: object
+              required: [cluster]
+              x-kubernetes-validations:
+                - rule: self == oldSelf
+                  message: a SyblineBackup runs once and cannot be changed; create another one
+              properties:
+                cluster:
+                  description: The SyblineCluster, which must be in the same namespace.
+                  type: object
+                  required: [name]
+                  properties:
+                    name: {type: string, maxLength: 52, pattern: "^[a-z]([-a-z0-9]*[a-z0-9])?$", description: Name of the cluster.}
+                full:
+                  description: Uploads every chunk again, which repairs chunks that were damaged in the store.
+                  type: boolean
+                  default: false
+            status:
+              description: Progress and result of the backup.
+              type: object
+              properties:
+                phase: {type: string, description: "Pending, Running, Completed or Failed. The last two are final."}
+                message: {type: string, description: Why the backup waits or fails.}
+                job: {type: string, description: "The Job, whose log shows the progress. It is deleted a day after it ends."}
+                id: {type: string, description: "Id of the backup, for spec.bootstrap.from.backup."}
+                time: {type: string, format: date-time, description: The backup has everything that was confirmed before this time.}
+                bytes: {type: integer, format: int64, description: Size of the backup.}
+                uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
+                seconds: {type: number, description: Duration of the backup.}
+                warning: {type: string, description: Why expired backups could not be deleted.}
+                conditions:
+                  description: Ready is True once the backup has completed.
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string, description: Always Ready.}
+                      status: {type: string, description: True or False.}
+                      reason: {type: string, description: "The phase, or what a pending backup waits for."}
+                      message: {type: string, description: Why the backup waits or fails.}
+                      observedGeneration: {type: integer, format: int64, description: Generation of the resource that this condition describes.}
+                      lastTransitionTime: {type: string, format: date-time, description: When the status last changed.}
 ---
 # The definition of SyblineQueue. The operator checks what a schema cannot, and reports it in the condition Ready.
 apiVersion: apiextensions.k8s.io/v1

@@ -50,6 +50,7 @@ DISK_S: Final = 10.0  # for a provisioner to create a disk, before a pod counts 
 START_S: Final = 180.0  # for a pod to start: its volume is created, its image is pulled, its log is read
 # A first pod that has run this long without bootstrapping started before the seed existed.
 BOOTSTRAP_S: Final = 30.0
+RESTORE_RETRY_S: Final = 60.0  # A failed restore Job is replaced after this time.
 RECOVERY_OFFERED_AFTER_S: Final = 120.0  # without a quorum; until then, missing pods may come back
 RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not seen its order
 TOPOLOGY_ROUND_S: Final = 20.0  # Between two checks of a cluster's queues and users for drift.

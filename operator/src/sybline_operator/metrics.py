@@ -4,7 +4,7 @@ Each `Metrics` has its own registry, so that two operators in one process, as in
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from importlib.metadata import version
 from typing import Any, Final
 
@@ -24,6 +24,13 @@ from prometheus_client.registry import Collector
 Key = tuple[str, str]  # namespace, name
 _RECONCILE_BUCKETS_S: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 _EXPIRY_FIELDS: Final = (("certificate", "notAfter"), ("ca", "caNotAfter"))  # in status.tls
+_BACKUP_GAUGES: Final = {
+    "last_success_timestamp_seconds": "Time of a cluster's last successful backup, as Unix time",
+    "age_seconds": "Seconds since the last successful backup or, without one, since spec.backup was set",
+    "max_age_seconds": "The value of spec.backup.maxAge, for a cluster with a schedule",
+    "bytes": "Size of the last successful backup",
+    "failing": "1 if the last backup failed or the next one cannot start, otherwise 0",
+}
 
 # Created metrics add a second series for each counter, for a protocol that is not used here.
 disable_created_metrics()  # type: ignore[no-untyped-call]  # not annotated
@@ -119,3 +126,29 @@ class _Clusters(Collector):
                 if tls.get(field):
                     ends.add_metric((*key, kind), datetime.fromisoformat(tls[field]).timestamp())
         yield from (age, condition, ends)
+        yield from self._collect_backups()
+
+    def _collect_backups(self) -> Iterator[Metric]:
+        families = {
+            name: GaugeMetricFamily(f"sybline_operator_backup_{name}", text, labels=("namespace", "cluster"))
+            for name, text in _BACKUP_GAUGES.items()
+        }
+        for key, status in list(self._status.items()):
+            if status.get("backup"):
+                for name, value in _backup_values(status).items():
+                    if value is not None:
+                        families[name].add_metric(key, value)
+        yield from families.values()
+
+
+def _backup_values(status: Mapping[str, Any]) -> dict[str, float | None]:
+    backup = status["backup"]
+    success = backup.get("lastSuccess") or {}
+    counted_from = datetime.fromisoformat(success.get("time") or backup["since"])
+    return {
+        "last_success_timestamp_seconds": counted_from.timestamp() if success else None,
+        "age_seconds": (datetime.now(UTC) - counted_from).total_seconds(),  # noqa: TID251 - the time of the scrape
+        "max_age_seconds": backup.get("maxAgeSeconds"),
+        "bytes": success.get("bytes"),
+        "failing": any(each["reason"] == "BackupFailed" for each in status.get("conditions", ())),
+    }

@@ -1,5 +1,6 @@
 """The names and labels of a cluster's objects, all derived from the cluster's name."""
 
+import hashlib
 from dataclasses import dataclass
 from typing import Final
 
@@ -7,6 +8,7 @@ GROUP: Final = "sybline.io"
 VERSION: Final = "v1alpha1"
 KIND: Final = "SyblineCluster"
 PLURAL: Final = "syblineclusters"
+BACKUP_KIND: Final = "SyblineBackup"
 FIELD_MANAGER: Final = "sybline-operator"
 # The labels of the operator's pods, as the chart sets them.
 OPERATOR_LABELS: Final = {"app.kubernetes.io/name": "sybline-operator"}
@@ -20,6 +22,7 @@ DEFINITIONS_ANNOTATION: Final = "sybline.io/definitions"  # digest of the file w
 # The StatefulSet after the operator's last write: its generation, and a hash of the desired object.
 LEFT_ANNOTATION: Final = "sybline.io/left"
 APPROVE_ANNOTATION: Final = "sybline.io/approve-restart"  # the template hash that may be rolled out
+RESTORE_ANNOTATION: Final = "sybline.io/restoring"  # on a claim that a restore has not filled yet
 RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status.recovery
 
 CLIENT_PORT: Final = 2221
@@ -123,6 +126,20 @@ class Names:
     @property
     def console_selector(self) -> dict[str, str]:
         return self.component_selector("console")
+
+    @property
+    def restore_job(self) -> str:
+        return f"{self.cluster}-restore"
+
+    @property
+    def backup_cron_job(self) -> str:
+        """Return the name of the CronJob, for which Kubernetes allows 52 characters."""
+        name = f"{self.cluster}-backup"
+        return name if len(name) <= 52 else f"{name[:36]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}-backup"
+
+    def backup_job(self, request_uid: str) -> str:
+        """Return the name of the Job for a SyblineBackup."""
+        return f"{self.backup_cron_job}-{hashlib.sha256(request_uid.encode()).hexdigest()[:10]}"
 
     def component_selector(self, component: str) -> dict[str, str]:
         """Return the selector of pods that are not members. It shares no label with the members' selector."""

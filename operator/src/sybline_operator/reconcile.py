@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
+from sybline_operator.cluster.backups import BackupReport, Backups, hold_requests
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
@@ -30,6 +31,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.limit_ranges import read_container_limits
 from sybline_operator.cluster.observe import observe
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
+from sybline_operator.cluster.restore import Restore
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
@@ -98,11 +100,12 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
         ApiError: the API server does not respond.
     """
     body = context.api.get(API_VERSION, KIND, namespace, name)
+    names = Names(namespace, name)
     if body is None:
+        hold_requests(context.api, names, context.now(), "ClusterNotFound", f"there is no {KIND} {name} in {namespace}")
         return None
     if "deletionTimestamp" in body["metadata"]:
         return limits.RECONCILE_IDLE_S
-    names = Names(namespace, name)
     spec, refused = _read_spec(body.get("spec", {}), names)
     given = read_definitions(context.api, names, spec.definitions)
     wanted = Wanted(
@@ -181,6 +184,9 @@ class _Reconcile:
             missing = list(self._why_no_pod_starts(seen)) if self._may_act else []
             children = self._apply_children(seen, missing) if self._may_act else self._leave_children(seen)
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
+            if self._may_act:
+                restore = Restore(self._api, wanted, now=self._context.now(), record=self._record)
+                plan = restore.advance(plan, seen, partial(self._why_blocked, PermitFounding()))
             done, error, is_invalid = self._take(plan, admin, seen)
         if not self._is_still_wanted():  # the step may have taken seconds
             return limits.REQUEUE_S
@@ -199,6 +205,9 @@ class _Reconcile:
             status |= _bootstrap_status(plan.step)
         report.add_to(status, facts)
         facts += children
+        backups = self._reconcile_backups(seen, facts)
+        status["backup"] = backups.status
+        facts.append(backups.condition)
         if is_invalid:
             refused = [fact.message for fact in children if fact.type == "SpecValid"]
             facts.append(_not_valid([*refused, error]))
@@ -210,8 +219,18 @@ class _Reconcile:
         refresh_s = self._write_status(status, facts)
         if not report.is_quiet:
             return limits.REQUEUE_S
+        if backups.is_running:
+            refresh_s = min(refresh_s, limits.RECONCILE_DEGRADED_S)
         waits_for_user = goal.paused or is_invalid or plan.refusal in FOR_THE_USER
         return min(refresh_s, requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user))
+
+    def _reconcile_backups(self, seen: Observed, facts: list[Condition]) -> BackupReport:
+        before = self._body.get("status", {}).get("backup") or {}
+        backups = Backups(self._api, self._wanted, before, now=self._context.now())
+        if not self._may_act:
+            return backups.report()
+        is_available = any(fact.type == "Available" and fact.is_true for fact in facts)
+        return backups.reconcile(is_bootstrapped=bool(seen.bootstrapped_uid), is_available=is_available)
 
     def _is_still_wanted(self, *, as_read: bool = False) -> bool:
         """Return whether the resource still exists; the reconcile may have taken seconds.

@@ -35,6 +35,7 @@ CONDITIONS: Final = (
     "SpecValid",
     "Monitored",
     "Console",
+    "BackedUp",
     "MemorySufficient",
     "Paused",
 )

@@ -307,6 +307,23 @@ spec:
       for: 15m
       labels:
         severity: warning
+    - alert: SyblineBackupTooOld
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/backup.md#monitoring
+        summary: '{{ $labels.namespace }}/{{ $labels.cluster }} has had no successful backup for {{ $value | humanizeDuration
+          }}'
+      expr: sybline_operator_backup_age_seconds > sybline_operator_backup_max_age_seconds
+      for: 5m
+      labels:
+        severity: critical
+    - alert: SyblineBackupFails
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/backup.md#monitoring
+        summary: 'The last backup of {{ $labels.namespace }}/{{ $labels.cluster }} failed: see its condition BackedUp'
+      expr: sybline_operator_backup_failing == 1
+      for: 15m
+      labels:
+        severity: warning
     - alert: SyblineCertificateEnds
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
@@ -479,6 +496,38 @@ rules:
   verbs:
   - patch
 - apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups/status
+  verbs:
+  - patch
+- apiGroups:
+  - batch
+  resources:
+  - jobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - delete
+- apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  verbs:
+  - get
+  - create
+  - patch
+  - delete
+- apiGroups:
   - apps
   resources:
   - statefulsets
@@ -518,6 +567,7 @@ rules:
   verbs:
   - list
   - watch
+  - create
   - patch
   - delete
 - apiGroups:
@@ -665,6 +715,38 @@ rules:
   verbs:
   - patch
 - apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups/status
+  verbs:
+  - patch
+- apiGroups:
+  - batch
+  resources:
+  - jobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - delete
+- apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  verbs:
+  - get
+  - create
+  - patch
+  - delete
+- apiGroups:
   - apps
   resources:
   - statefulsets
@@ -704,6 +786,7 @@ rules:
   verbs:
   - list
   - watch
+  - create
   - patch
   - delete
 - apiGroups:

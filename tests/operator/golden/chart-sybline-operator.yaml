@@ -39,6 +39,38 @@ rules:
   verbs:
   - patch
 - apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinebackups/status
+  verbs:
+  - patch
+- apiGroups:
+  - batch
+  resources:
+  - jobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - delete
+- apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  verbs:
+  - get
+  - create
+  - patch
+  - delete
+- apiGroups:
   - apps
   resources:
   - statefulsets
@@ -78,6 +110,7 @@ rules:
   verbs:
   - list
   - watch
+  - create
   - patch
   - delete
 - apiGroups:
@@ -200,6 +233,7 @@ rules:
   - syblineclusters/scale
   - syblinequeues
   - syblineusers
+  - syblinebackups
   verbs:
   - create
   - update
@@ -235,6 +269,8 @@ rules:
   - syblinequeues/status
   - syblineusers
   - syblineusers/status
+  - syblinebackups
+  - syblinebackups/status
   verbs:
   - get
   - list

@@ -477,6 +477,329 @@ spec:
           storage: 100Gi
       storageClassName: fast
 ---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/managed-by: sybline-operator
+    app.kubernetes.io/name: sybline
+    sybline.io/cluster: orders
+  name: orders-backup
+  namespace: shop
+  ownerReferences:
+  - apiVersion: sybline.io/v1alpha1
+    controller: true
+    kind: SyblineCluster
+    name: orders
+    uid: 0b6e0c9e-0000-4000-8000-000000000000
+spec:
+  concurrencyPolicy: Forbid
+  failedJobsHistoryLimit: 1
+  jobTemplate:
+    metadata:
+      annotations:
+        sybline.io/template: fcc6fef094e255d7
+      labels:
+        app.kubernetes.io/component: broker
+        app.kubernetes.io/managed-by: sybline-operator
+        app.kubernetes.io/name: sybline
+        sybline.io/cluster: orders
+    spec:
+      activeDeadlineSeconds: 21600
+      backoffLimit: 2
+      template:
+        metadata:
+          annotations:
+            kubectl.kubernetes.io/default-container: backup
+          labels:
+            app.kubernetes.io/component: backup
+            app.kubernetes.io/managed-by: sybline-operator
+            app.kubernetes.io/name: sybline-backup
+            sybline.io/part-of: orders
+        spec:
+          affinity:
+            nodeAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                - matchExpressions:
+                  - key: example.com/pool
+                    operator: In
+                    values:
+                    - brokers
+          automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - --to=s3://backups/orders
+            - --keep=14
+            - --rate=64
+            - --server=orders-0.orders-peers.shop.svc:2221
+            - --server=orders-1.orders-peers.shop.svc:2221
+            - --server=orders-2.orders-peers.shop.svc:2221
+            - --server=orders-3.orders-peers.shop.svc:2221
+            - --server=orders-4.orders-peers.shop.svc:2221
+            - --user=$(ADMIN_USERNAME)
+            - --password-file=/etc/sybline/admin/password
+            - --ca=/etc/sybline/ca/ca.crt
+            - --server-name=orders.shop.svc
+            - --cert=/etc/sybline/client/tls.crt
+            - --key=/etc/sybline/client/tls.key
+            - --endpoint=https://s3.example
+            - --result-file=/dev/termination-log
+            env:
+            - name: ADMIN_USERNAME
+              valueFrom:
+                secretKeyRef:
+                  key: username
+                  name: orders-admin
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom:
+                secretKeyRef:
+                  key: AWS_ACCESS_KEY_ID
+                  name: s3
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom:
+                secretKeyRef:
+                  key: AWS_SECRET_ACCESS_KEY
+                  name: s3
+            - name: AWS_DEFAULT_REGION
+              value: eu-1
+            - name: AWS_EC2_METADATA_DISABLED
+              value: 'true'
+            - name: AWS_CA_BUNDLE
+              value: /etc/sybline/s3-ca/ca.crt
+            image: registry.example/sybline:1.2.3
+            imagePullPolicy: Always
+            name: backup
+            resources:
+              requests:
+                cpu: 50m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: true
+            terminationMessagePolicy: FallbackToLogsOnError
+            volumeMounts:
+            - mountPath: /etc/sybline/admin
+              name: admin
+              readOnly: true
+            - mountPath: /etc/sybline/ca
+              name: ca
+              readOnly: true
+            - mountPath: /etc/sybline/client
+              name: client
+              readOnly: true
+            - mountPath: /etc/sybline/s3-ca
+              name: s3-ca
+              readOnly: true
+          enableServiceLinks: false
+          imagePullSecrets:
+          - name: registry
+          nodeSelector:
+            kubernetes.io/arch: amd64
+          restartPolicy: Never
+          runtimeClassName: sandboxed
+          securityContext:
+            fsGroup: 10001
+            runAsGroup: 10001
+            runAsNonRoot: true
+            runAsUser: 10001
+            seccompProfile:
+              type: RuntimeDefault
+          tolerations:
+          - effect: NoSchedule
+            key: example.com/dedicated
+            operator: Equal
+            value: brokers
+          volumes:
+          - name: admin
+            secret:
+              defaultMode: 288
+              secretName: orders-admin
+          - configMap:
+              name: orders-ca
+            name: ca
+          - name: client
+            secret:
+              defaultMode: 288
+              secretName: backup-certificate
+          - name: s3-ca
+            secret:
+              defaultMode: 288
+              secretName: s3-ca
+  schedule: 0 3 * * *
+  startingDeadlineSeconds: 3600
+  successfulJobsHistoryLimit: 1
+  suspend: false
+  timeZone: Europe/Berlin
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  annotations:
+    sybline.io/restoring: 'true'
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/managed-by: sybline-operator
+    app.kubernetes.io/name: sybline
+    sybline.io/cluster: orders
+  name: data-orders-0
+  namespace: shop
+spec:
+  accessModes:
+  - ReadWriteOnce
+  resources:
+    requests:
+      storage: 100Gi
+  storageClassName: fast
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  annotations:
+    sybline.io/template: 4c433c0a03e06bf9
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/managed-by: sybline-operator
+    app.kubernetes.io/name: sybline
+    sybline.io/cluster: orders
+  name: orders-restore
+  namespace: shop
+  ownerReferences:
+  - apiVersion: sybline.io/v1alpha1
+    controller: true
+    kind: SyblineCluster
+    name: orders
+    uid: 0b6e0c9e-0000-4000-8000-000000000000
+spec:
+  backoffLimit: 2
+  template:
+    metadata:
+      annotations:
+        kubectl.kubernetes.io/default-container: restore
+      labels:
+        app.kubernetes.io/component: restore
+        app.kubernetes.io/managed-by: sybline-operator
+        app.kubernetes.io/name: sybline-restore
+        sybline.io/part-of: orders
+    spec:
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - key: example.com/pool
+                operator: In
+                values:
+                - brokers
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - restore
+        - --from=s3://backups/orders
+        - --backup=20261125T030001Z-48211
+        - --source-cluster=shop.old
+        - --if-none=fail
+        - --voters=3
+        - --skip-if-restored
+        - --set=member.cluster_id=shop.orders
+        - --set=member.data_dir=/data/sybline
+        - --set=member.name=orders-0
+        - --set=member.address=orders-0.orders-peers.shop.svc:1111
+        - --set=peer.secret_file=/etc/sybline/peer/secret
+        - --set=admin.username=$(ADMIN_USERNAME)
+        - --set=admin.password_file=/etc/sybline/admin/password
+        - --endpoint=https://s3.example
+        - --result-file=/dev/termination-log
+        env:
+        - name: ADMIN_USERNAME
+          valueFrom:
+            secretKeyRef:
+              key: username
+              name: orders-admin
+        - name: AWS_ACCESS_KEY_ID
+          valueFrom:
+            secretKeyRef:
+              key: AWS_ACCESS_KEY_ID
+              name: s3
+        - name: AWS_SECRET_ACCESS_KEY
+          valueFrom:
+            secretKeyRef:
+              key: AWS_SECRET_ACCESS_KEY
+              name: s3
+        - name: AWS_DEFAULT_REGION
+          value: eu-1
+        - name: AWS_EC2_METADATA_DISABLED
+          value: 'true'
+        - name: AWS_CA_BUNDLE
+          value: /etc/sybline/s3-ca/ca.crt
+        image: registry.example/sybline:1.2.3
+        imagePullPolicy: Always
+        name: restore
+        resources:
+          requests:
+            cpu: 50m
+            memory: 128Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /etc/sybline/admin
+          name: admin
+          readOnly: true
+        - mountPath: /etc/sybline/peer
+          name: peer
+          readOnly: true
+        - mountPath: /etc/sybline/s3-ca
+          name: s3-ca
+          readOnly: true
+        - mountPath: /data
+          name: data
+      enableServiceLinks: false
+      imagePullSecrets:
+      - name: registry
+      nodeSelector:
+        kubernetes.io/arch: amd64
+      restartPolicy: Never
+      runtimeClassName: sandboxed
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      tolerations:
+      - effect: NoSchedule
+        key: example.com/dedicated
+        operator: Equal
+        value: brokers
+      volumes:
+      - name: admin
+        secret:
+          defaultMode: 288
+          secretName: orders-admin
+      - name: peer
+        secret:
+          defaultMode: 288
+          secretName: orders-peer
+      - name: s3-ca
+        secret:
+          defaultMode: 288
+          secretName: s3-ca
+      - name: data
+        persistentVolumeClaim:
+          claimName: data-orders-0
+---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -523,6 +846,14 @@ spec:
     - podSelector:
         matchLabels:
           app.kubernetes.io/name: sybline-console
+          sybline.io/part-of: orders
+    ports:
+    - port: 2221
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/name: sybline-backup
           sybline.io/part-of: orders
     ports:
     - port: 2221

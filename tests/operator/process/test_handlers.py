@@ -34,6 +34,7 @@ KINDS = {
         "namespaces": "Namespace",  # kopf checks that this kind exists
     },
     ("apps", "v1"): {"statefulsets": "StatefulSet", "deployments": "Deployment"},
+    ("batch", "v1"): {"jobs": "Job"},
     ("sybline.io", "v1alpha1"): {"syblineclusters": "SyblineCluster"},
 }
 

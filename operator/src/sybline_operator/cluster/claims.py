@@ -12,7 +12,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import is_being_deleted
-from sybline_operator.names import Names
+from sybline_operator.names import RESTORE_ANNOTATION, Names
 from sybline_operator.planning.observation import ClaimSeen, Recorded
 
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
@@ -58,6 +58,7 @@ def claim_seen(body: Json) -> ClaimSeen:
         node=metadata.get("annotations", {}).get(SELECTED_NODE, ""),
         resizing=_resizing(status),
         storage_class=spec.get("storageClassName") or "",
+        is_being_restored=RESTORE_ANNOTATION in metadata.get("annotations", {}),
         owners=tuple(metadata.get("ownerReferences", ())),
         version=metadata.get("resourceVersion", ""),
     )

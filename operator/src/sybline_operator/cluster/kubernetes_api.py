@@ -172,6 +172,8 @@ class KubernetesApi:
             options["preconditions"] = {"uid": uid}
         if orphan:
             options["propagationPolicy"] = "Orphan"
+        elif kind == "Job":  # the only kind whose dependents are kept by default
+            options["propagationPolicy"] = "Background"
         try:
             self._write("delete", _path(api_version, kind, namespace, name), options)
         except _Absent:

@@ -21,6 +21,7 @@ CONFIG_KEY: Final = "sybline.yaml"
 OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
 _OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"))
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
+DATA_DIRECTORY: Final = "/data/sybline"
 PEER_DIRECTORY: Final = "/etc/sybline/peer"
 ADMIN_DIRECTORY: Final = "/etc/sybline/admin"
 SEED_DIRECTORY: Final = "/etc/sybline/seed"
@@ -43,7 +44,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
         "listen": {"rest_port": rest_port(spec)},
         "member": {
             "cluster_id": wanted.names.cluster_id,
-            "data_dir": "/data/sybline",
+            "data_dir": DATA_DIRECTORY,
             "bootstrap_seed_file": f"{SEED_DIRECTORY}/{SEED_KEY}",
             "recovery_file": f"{RECOVERY_DIRECTORY}/{ORDER_KEY}",
         },

@@ -5,6 +5,7 @@ from typing import Final
 
 from sybline.addresses import join_address
 from sybline_operator.json_object import Json
+from sybline_operator.manifests.backup import BACKUP
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.rest import is_on_client_service, rest_port
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, PORTS, REST_PORT
@@ -111,6 +112,7 @@ def network_policy(wanted: Wanted) -> Json:
                 {"from": [members], "ports": [_tcp(PEER_PORT)]},
                 {"from": [members, *_operator(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
                 *([{"from": [_console(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.console.enabled else []),
+                *([{"from": [_backups(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.backup else []),
                 *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *beside]),
                 *_rules_for(allowed.metrics, [_tcp(HTTP_PORT), *beside]),
             ],
@@ -129,6 +131,10 @@ def _sidecar_ports(wanted: Wanted) -> list[Json]:
 
 def _console(wanted: Wanted) -> Json:
     return {"podSelector": {"matchLabels": wanted.names.console_selector}}
+
+
+def _backups(wanted: Wanted) -> Json:
+    return {"podSelector": {"matchLabels": wanted.names.component_selector(BACKUP)}}
 
 
 def _operator(wanted: Wanted) -> list[Json]:

@@ -253,7 +253,7 @@ def _container(wanted: Wanted) -> Json:
                 "name": "SYBLINE_ADMIN__USERNAME",
                 "valueFrom": {"secretKeyRef": {"name": names.admin_secret, "key": "username"}},
             },
-            *_pepper(wanted),
+            *pepper_variables(wanted),
             *_definitions_file(wanted),
             *wanted.spec.pod_template.env,
         ],
@@ -281,7 +281,8 @@ def _container(wanted: Wanted) -> Json:
     }
 
 
-def _pepper(wanted: Wanted) -> list[Json]:
+def pepper_variables(wanted: Wanted) -> list[Json]:
+    """Return the variable with the pepper, if the cluster has one."""
     secret = wanted.spec.pepper_secret_ref
     if secret is None:
         return []

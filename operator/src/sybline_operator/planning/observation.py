@@ -75,6 +75,7 @@ class ClaimSeen:
     refused: str = ""  # Why it cannot be expanded, if it is too small.
     storage_class: str = ""  # Empty if it has none, as when there is no default class.
     is_labelled: bool = True  # The StatefulSet labels its claims; a restored claim may have no labels.
+    is_being_restored: bool = False  # No member may start on it yet.
     owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone.
     version: str = ""  # resourceVersion
 

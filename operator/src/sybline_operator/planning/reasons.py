@@ -38,6 +38,9 @@ class Refusal(StrEnum):
     DISK_UNREACHABLE = "DiskUnreachable"  # no node that may run the pod can use its disk
     DISK_DELETED = "DiskDeleted"  # a disk will be deleted with its pod, and too few others have its messages
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
+    BACKUP_FAILED = "BackupFailed"  # the last backup failed, or the next one cannot start
+    BACKUP_TOO_OLD = "BackupTooOld"
+    RESTORE_FAILED = "RestoreFailed"  # no member starts until the restore succeeds
     CONSOLE_REFUSED = "ConsoleRefused"
     CONSOLE_UNAVAILABLE = "ConsoleUnavailable"  # its pod is rejected, or cannot start
     OOM_KILLED = "OOMKilled"

@@ -20,7 +20,7 @@ from kopf._cogs.clients import watching  # private: see `_restart_after_errors`
 
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import plural
-from sybline_operator.names import CLUSTER_LABEL, GROUP, PLURAL, VERSION
+from sybline_operator.names import BACKUP_KIND, CLUSTER_LABEL, GROUP, PLURAL, VERSION
 from sybline_operator.process.reconcile_queue import ReconcileQueue
 from sybline_operator.process.topology import TopologyController
 from sybline_operator.topology.resources import KINDS
@@ -34,6 +34,7 @@ CHILDREN: Final = (
     ("", "v1", "persistentvolumeclaims"),
     ("apps", "v1", "statefulsets"),
     ("apps", "v1", "deployments"),
+    ("batch", "v1", "jobs"),
     ("", "v1", "configmaps"),
     ("", "v1", "services"),
 )
@@ -154,6 +155,13 @@ async def on_topology_event(memo: Memo, **event: Any) -> None:
 
 for _name in KINDS:
     kopf.on.event(GROUP, VERSION, plural(_name))(on_topology_event)
+
+
+@kopf.on.event(GROUP, VERSION, plural(BACKUP_KIND))
+async def on_backup_event(namespace: str | None, spec: Mapping[str, Any], memo: Memo, **_: Any) -> None:
+    """Handle a SyblineBackup, which the reconcile of its cluster serves, even if that cluster does not exist."""
+    assert namespace is not None
+    memo.queue.add(namespace, spec["cluster"]["name"])
 
 
 async def on_child_event(namespace: str | None, labels: Mapping[str, str], memo: Memo, **_: Any) -> None:

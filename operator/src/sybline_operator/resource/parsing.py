@@ -84,6 +84,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
             "spec.console: members would reject it, because spec.tls.clientAuth is Required; name a Secret with a "
             "certificate in spec.console.secretName"
         )
+    problems += _check_backup(spec)
     problems += _check_service(spec.service)
     problems += _check_peers("clients", spec.network_policy.clients)
     problems += _check_peers("metrics", spec.network_policy.metrics)
@@ -91,6 +92,16 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     if problems:
         raise SpecError(tuple(problems))
     return spec
+
+
+def _check_backup(spec: ClusterSpec) -> Iterator[str]:
+    if spec.backup is not None and spec.tls.client_auth == "Required" and not spec.backup.certificate_secret_name:
+        yield (
+            "spec.backup: members would reject its Jobs, because spec.tls.clientAuth is Required; name a Secret with a "
+            "certificate in spec.backup.certificateSecretName"
+        )
+    if (source := spec.bootstrap.source) is not None and source.s3 is None and spec.backup is None:
+        yield "spec.bootstrap.from: name the location in s3, or set spec.backup"
 
 
 def check_references(spec: ClusterSpec, names: Names) -> None:

@@ -1,7 +1,34 @@
-"""The base of all parts of the spec. Pure."""
+"""The base of all parts of the spec, and the types that they share. Pure."""
 
-from pydantic import BaseModel, ConfigDict
+from datetime import timedelta
+from typing import Annotated, Any, Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict
 from pydantic.alias_generators import to_camel
+
+_SECONDS: Final = {"h": 3600, "m": 60, "s": 1}
+
+
+def _duration(text: Any) -> Any:
+    """Convert "2160h", "30m" or "10s" to a time. Pydantic rejects everything else."""
+    if isinstance(text, str) and text[:-1].isdecimal() and text[-1:] in _SECONDS:
+        return timedelta(seconds=int(text[:-1]) * _SECONDS[text[-1]])
+    return text
+
+
+Duration = Annotated[timedelta, BeforeValidator(_duration)]
+
+
+def _check_zone(name: str) -> str:
+    try:
+        ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError) as error:  # OSError: a directory of zones
+        raise ValueError(f"{name!a} is not a time zone, such as Europe/Berlin") from error
+    return name
+
+
+TimeZone = Annotated[str, AfterValidator(_check_zone)]
 
 
 class Part(BaseModel):

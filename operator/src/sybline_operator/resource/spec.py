@@ -3,35 +3,16 @@
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Annotated, Any, Final, Literal
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from pydantic import AfterValidator, BeforeValidator, Field
+from pydantic import BeforeValidator, Field
 
 from sybline_operator.json_object import Json
+from sybline_operator.resource.backup import Backup, Bootstrap
 from sybline_operator.resource.metadata import Metadata
-from sybline_operator.resource.part import Part, SecretKeyRef
+from sybline_operator.resource.part import Duration, Part, SecretKeyRef, TimeZone
 from sybline_operator.resource.sessions import SecretValue, Sessions, redis_values
 
 DEFINITIONS_VOLUME: Final = "definitions"
-_SECONDS: Final = {"h": 3600, "m": 60, "s": 1}
-
-
-def _duration(text: Any) -> Any:
-    """Convert "2160h", "30m" or "10s" to a time. Pydantic rejects everything else."""
-    if isinstance(text, str) and text[:-1].isdecimal() and text[-1:] in _SECONDS:
-        return timedelta(seconds=int(text[:-1]) * _SECONDS[text[-1]])
-    return text
-
-
-Duration = Annotated[timedelta, BeforeValidator(_duration)]
-
-
-def _check_zone(name: str) -> str:
-    try:
-        ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError) as error:  # OSError: a directory of zones
-        raise ValueError(f"{name!a} is not a time zone, such as Europe/Berlin") from error
-    return name
 
 
 def _in_sections(config: Any) -> Any:
@@ -149,7 +130,7 @@ class Window(Part):
     days: list[Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]] = []  # Empty means every day.
     start: str  # "HH:MM"
     hours: int = Field(ge=1, le=24)
-    time_zone: Annotated[str, AfterValidator(_check_zone)] = "UTC"
+    time_zone: TimeZone = "UTC"
 
 
 class Restarts(Part):
@@ -227,6 +208,8 @@ class ClusterSpec(Part):
     network_policy: NetworkPolicy = NetworkPolicy()
     console: Console = Console()
     tenants: list[Tenant] = []
+    backup: Backup | None = None
+    bootstrap: Bootstrap = Bootstrap()
     paused: bool = False
 
 

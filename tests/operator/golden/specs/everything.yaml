@@ -87,3 +87,10 @@ networkPolicy:
     - podSelector: {matchLabels: {app: shop}}
   metrics:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+backup:
+  s3: {url: "s3://backups/orders", endpoint: "https://s3.example", region: eu-1, secretName: s3, caSecretRef: {name: s3-ca}}
+  schedule: "0 3 * * *"
+  timeZone: Europe/Berlin
+  certificateSecretName: backup-certificate
+bootstrap:
+  from: {backup: 20261125T030001Z-48211, clusterId: shop.old}

@@ -1,0 +1,118 @@
+"""Restores a new cluster from `spec.bootstrap.from`, in place of its bootstrap (ADR-0018).
+
+The operator creates the first member's claim, and a Job fills it. Until the Job has completed, an annotation on the
+claim keeps the StatefulSet from being created. The planner then finds a disk that belongs to a cluster, and continues
+that cluster. Every step follows from what exists, so the operator may crash at any point.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from sybline_operator import limits
+from sybline_operator.cluster.idempotent_apply import is_object_error
+from sybline_operator.cluster.jobs import see_job
+from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.crash_points import reach
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import bytes_of, seconds_between
+from sybline_operator.manifests.backup import JOB, RESTORE, restore_claim, restore_job
+from sybline_operator.manifests.common import Wanted, is_ours
+from sybline_operator.names import RESTORE_ANNOTATION
+from sybline_operator.planning.decision import Plan
+from sybline_operator.planning.losses import majority
+from sybline_operator.planning.observation import ClaimSeen, Observed
+from sybline_operator.planning.reasons import Refusal
+from sybline_operator.planning.steps import PermitFounding, SetReplicas
+from sybline_operator.resource.backup import RestoreSource
+
+_CLAIM: Final = ("v1", "PersistentVolumeClaim")
+
+
+class Restore:
+    """The restore of one cluster, during one reconcile."""
+
+    def __init__(self, api: KubernetesApi, wanted: Wanted, *, now: str, record: Callable[[Json], None]) -> None:
+        """`record` writes a part of the status at once."""
+        self._api = api
+        self._wanted = wanted
+        self._names = wanted.names
+        self._now = now
+        self._record = record
+
+    def advance(self, plan: Plan, seen: Observed, why_blocked: Callable[[], str]) -> Plan:
+        """Take the next step of a restore, and return the plan that applies instead of `plan`.
+
+        `why_blocked` returns why no cluster may be bootstrapped yet.
+
+        Raises:
+            ApiError: the API server does not respond.
+        """
+        source, claim = self._wanted.spec.bootstrap.source, seen.claims.get(self._names.claim(0))
+        try:
+            if claim is not None and claim.is_being_restored and not claim.deleting:
+                return self._fill(claim, source)
+            if seen.bootstrapped_uid or source is None:
+                return plan
+            if not seen.claims and seen.workload is None and plan.step is not None:
+                return Plan(waiting=why_blocked() or self._create_claim())
+        except ApiError as error:
+            if not is_object_error(error):
+                raise
+            return Plan(waiting=f"the restore cannot begin: {error}", refusal=Refusal.RESTORE_FAILED)
+        if isinstance(plan.step, PermitFounding):
+            text = "spec.bootstrap.from needs a cluster without disks: delete the resource and its empty claims first"
+            return Plan(waiting=text, refusal=Refusal.RESTORE_FAILED)
+        if isinstance(plan.step, SetReplicas) and seen.workload is None:
+            return Plan(SetReplicas(plan.step.replicas, "the first disk has data"))
+        return plan
+
+    def _create_claim(self) -> str:
+        self._delete_job()  # It filled a claim that is gone.
+        reach("before-CreateRestoreClaim")
+        self._api.create(restore_claim(self._wanted))
+        reach("after-CreateRestoreClaim")
+        return f"creating {self._names.claim(0)} for the restore"
+
+    def _fill(self, claim: ClaimSeen, source: RestoreSource | None) -> Plan:
+        api, names = self._api, self._names
+        if source is None or claim.requested_bytes < bytes_of(self._wanted.spec.storage.size):
+            self._delete_job()
+            api.delete(*_CLAIM, names.namespace, claim.name, uid=claim.uid)
+            return Plan(waiting=f"deleting the incomplete {claim.name}, because the spec has changed")
+        desired = restore_job(self._wanted, source, voters=majority(self._wanted.spec.replicas))
+        restoring = Plan(waiting=f"restoring the backup: kubectl logs job/{names.restore_job} shows the progress")
+        found = api.get(*JOB, names.namespace, names.restore_job)
+        if found is None:
+            api.create(desired)
+            reach("after-CreateRestoreJob")
+            return restoring
+        if not is_ours(found, names):
+            return Plan(waiting=f"the Job {names.restore_job} has another owner", refusal=Refusal.FOREIGN_OBJECT)
+        pods = api.list("v1", "Pod", names.namespace, names.component_selector(RESTORE))
+        job = see_job(found, pods, RESTORE, self._now)
+        if job.phase == "Completed" and job.result:
+            self._finish(claim, job.result)
+            return Plan(waiting="the first disk is ready")
+        is_due = job.phase == "Failed" and seconds_between(job.finished_at, self._now) > limits.RESTORE_RETRY_S
+        # If the pod with the result is gone, another Job reports the same result without changing the disk.
+        if is_due or job.phase == "Completed" or not job.is_made_like(desired):
+            job.delete(api)
+        if job.problem:
+            return Plan(waiting=f"the restore fails and is retried: {job.problem}", refusal=Refusal.RESTORE_FAILED)
+        return restoring
+
+    def _finish(self, claim: ClaimSeen, result: Json) -> None:
+        backup = result.get("backup") or {}
+        row = {"backup": backup.get("id", ""), "time": backup.get("time"), "clusterId": backup.get("cluster_id")}
+        self._record({"restoredFrom": row})
+        reach("after-RecordRestore")
+        self._delete_job()  # Even a completed pod would block the deletion of the claim.
+        reach("after-DeleteRestoreJob")
+        about = {"uid": claim.uid, "annotations": {RESTORE_ANNOTATION: None}}
+        self._api.patch(*_CLAIM, self._names.namespace, claim.name, {"metadata": about})
+        reach("after-FinishRestore")
+
+    def _delete_job(self) -> None:
+        found = self._api.get(*JOB, self._names.namespace, self._names.restore_job)
+        if found is not None and is_ours(found, self._names):
+            self._api.delete(*JOB, self._names.namespace, self._names.restore_job, uid=found["metadata"]["uid"])

@@ -1,0 +1,188 @@
+"""Builds the Jobs that take and restore backups. Only they get the S3 credentials; members never do (ADR-0018)."""
+
+from typing import Final
+
+from sybline_operator.json_object import Json
+from sybline_operator.manifests.common import Wanted, digest, metadata, pod_metadata
+from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, DATA_DIRECTORY, PEER_DIRECTORY, SECRET_KEY
+from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD, pepper_variables
+from sybline_operator.names import BACKUP_KIND, CLIENT_PORT, GROUP, RESTORE_ANNOTATION, TEMPLATE_ANNOTATION, VERSION
+from sybline_operator.resource.backup import S3, Backup, RestoreSource
+
+JOB: Final = ("batch/v1", "Job")
+CRON_JOB: Final = ("batch/v1", "CronJob")
+BACKUP: Final = "backup"  # a component, and the name of its container
+RESTORE: Final = "restore"
+_DEFAULT_RESOURCES: Final[Json] = {"requests": {"cpu": "50m", "memory": "128Mi"}}
+_MOUNTED: Final = "/etc/sybline"  # each volume under its name
+_RESULT: Final = "--result-file=/dev/termination-log"  # The operator reads it from the pod's status.
+_RETRIES: Final = 2
+_FINISHED_JOB_S: Final = 86_400  # How long the Job of a SyblineBackup stays, for its log.
+_LATE_START_S: Final = 3_600  # Without a deadline, a CronJob that has missed 100 starts may never start again.
+
+
+def cron_job(wanted: Wanted, backup: Backup) -> Json:
+    """Return the CronJob for the schedule."""
+    job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, is_full=False))
+    return {
+        "apiVersion": CRON_JOB[0],
+        "kind": CRON_JOB[1],
+        "metadata": metadata(wanted, wanted.names.backup_cron_job),
+        "spec": {
+            "schedule": backup.schedule,
+            "timeZone": backup.time_zone,
+            "suspend": backup.suspend,
+            "concurrencyPolicy": "Forbid",
+            "startingDeadlineSeconds": _LATE_START_S,
+            "successfulJobsHistoryLimit": 1,
+            "failedJobsHistoryLimit": 1,
+            "jobTemplate": {
+                "metadata": {key: job["metadata"][key] for key in ("labels", "annotations")},
+                "spec": job["spec"],
+            },
+        },
+    }
+
+
+def requested_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
+    """Return the Job of a SyblineBackup, which owns it."""
+    about = request["metadata"]
+    spec = _backup_spec(wanted, backup, is_full=request["spec"].get("full", False))
+    job = _job(wanted, wanted.names.backup_job(about["uid"]), {**spec, "ttlSecondsAfterFinished": _FINISHED_JOB_S})
+    owner = {"apiVersion": f"{GROUP}/{VERSION}", "kind": BACKUP_KIND, "name": about["name"], "uid": about["uid"]}
+    job["metadata"]["ownerReferences"] = [{**owner, "controller": True}]
+    return job
+
+
+def restore_claim(wanted: Wanted) -> Json:
+    """Return the first member's claim, marked as incomplete. Its owner follows the retention, as for every claim."""
+    storage = wanted.spec.storage
+    about = metadata(wanted, wanted.names.claim(0), annotations={RESTORE_ANNOTATION: "true"})
+    del about["ownerReferences"]
+    spec: Json = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage.size}}}
+    if storage.class_name is not None:
+        spec["storageClassName"] = storage.class_name
+    return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": about, "spec": spec}
+
+
+def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
+    """Return the Job that fills the first member's disk. The cluster accepts publishes once it has `voters`."""
+    spec, names = wanted.spec, wanted.names
+    s3 = source.s3 or (spec.backup.s3 if spec.backup else None)
+    assert s3 is not None, "the spec was validated"
+    settings = {
+        "member.cluster_id": names.cluster_id,
+        "member.data_dir": DATA_DIRECTORY,
+        "member.name": names.pod(0),
+        "member.address": names.peer_address(names.pod(0)),
+        "peer.secret_file": f"{PEER_DIRECTORY}/{SECRET_KEY}",
+        "admin.username": "$(ADMIN_USERNAME)",
+        "admin.password_file": f"{ADMIN_DIRECTORY}/password",
+    }
+    arguments = [
+        RESTORE,
+        f"--from={s3.url}",
+        f"--backup={source.backup}",
+        *([f"--source-cluster={source.cluster_id}"] if source.cluster_id else []),
+        f"--if-none={source.if_none.lower()}",
+        f"--voters={voters}",
+        "--skip-if-restored",
+        *(f"--set={key}={value}" for key, value in settings.items()),
+    ]
+    template = _pod(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
+    pod = template["spec"]
+    pod["securityContext"] = {**RESTRICTED_POD, "fsGroupChangePolicy": "OnRootMismatch"}
+    pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
+    pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
+    pod["containers"][0]["env"] += pepper_variables(wanted)
+    return _job(wanted, names.restore_job, {"backoffLimit": _RETRIES, "template": template})
+
+
+def _job(wanted: Wanted, name: str, spec: Json) -> Json:
+    """Return a Job. Its annotation shows whether it was made from the current spec, because a Job is immutable."""
+    about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"]["spec"])})
+    return {"apiVersion": JOB[0], "kind": JOB[1], "metadata": about, "spec": spec}
+
+
+def _backup_spec(wanted: Wanted, backup: Backup, *, is_full: bool) -> Json:
+    spec, names = wanted.spec, wanted.names
+    arguments = [
+        BACKUP,
+        f"--to={backup.s3.url}",
+        f"--keep={backup.keep}",
+        f"--rate={backup.rate_mib_per_second}",
+        *(["--full"] if is_full else []),
+        # Each member by itself, because a backup is incremental only if it reads the same member again.
+        *(f"--server={names.peer_host(names.pod(ordinal))}:{CLIENT_PORT}" for ordinal in range(spec.replicas)),
+        "--user=$(ADMIN_USERNAME)",
+        f"--password-file={ADMIN_DIRECTORY}/password",
+    ]
+    volumes: list[Json] = []
+    if spec.tls.enabled:
+        arguments += [f"--ca={_MOUNTED}/ca/ca.crt", f"--server-name={names.client_host}"]
+        volumes.append({"name": "ca", "configMap": {"name": names.client_ca_config_map}})
+        if backup.certificate_secret_name:
+            arguments += [f"--cert={_MOUNTED}/client/tls.crt", f"--key={_MOUNTED}/client/tls.key"]
+            volumes.append(_secret_volume("client", backup.certificate_secret_name))
+    return {
+        "backoffLimit": _RETRIES,
+        "activeDeadlineSeconds": int(backup.timeout.total_seconds()),
+        "template": _pod(wanted, BACKUP, backup.s3, arguments, volumes),
+    }
+
+
+def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
+    spec, names = wanted.spec, wanted.names
+    volumes = [_secret_volume("admin", names.admin_secret), *volumes]
+    variables = [
+        _secret_variable("ADMIN_USERNAME", names.admin_secret, "username"),
+        *(_secret_variable(key, s3.secret_name, key) for key in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
+        {"name": "AWS_DEFAULT_REGION", "value": s3.region},
+        {"name": "AWS_EC2_METADATA_DISABLED", "value": "true"},  # never borrow the credentials of the node
+    ]
+    if (ca := s3.ca_secret_ref) is not None:
+        volumes.append(_secret_volume("s3-ca", ca.name))
+        variables.append({"name": "AWS_CA_BUNDLE", "value": f"{_MOUNTED}/s3-ca/{ca.key}"})
+    container = {
+        "name": component,
+        "image": wanted.image,
+        "imagePullPolicy": spec.image_pull_policy,
+        "args": [*arguments, *([f"--endpoint={s3.endpoint}"] if s3.endpoint else []), _RESULT],
+        "env": variables,
+        "resources": (spec.backup and spec.backup.resources) or _DEFAULT_RESOURCES,
+        "securityContext": RESTRICTED,
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "volumeMounts": [
+            {"name": volume["name"], "mountPath": f"{_MOUNTED}/{volume['name']}", "readOnly": True}
+            for volume in volumes
+        ],
+    }
+    # The members' nodes, because a new disk is tied to the node or zone of the first pod that uses it.
+    nodes = spec.scheduling.affinity.get("nodeAffinity")
+    optional = {
+        "affinity": nodes and {"nodeAffinity": nodes},
+        "tolerations": spec.scheduling.tolerations,
+        "nodeSelector": spec.scheduling.node_selector,
+        "imagePullSecrets": spec.image_pull_secrets,
+        "runtimeClassName": spec.pod_template.runtime_class_name,
+    }
+    return {
+        "metadata": pod_metadata(wanted, component),
+        "spec": {
+            "restartPolicy": "Never",
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "securityContext": RESTRICTED_POD,
+            "containers": [container],
+            "volumes": volumes,
+            **{key: value for key, value in optional.items() if value},
+        },
+    }
+
+
+def _secret_volume(name: str, secret: str) -> Json:
+    return {"name": name, "secret": {"secretName": secret, "defaultMode": 0o440}}
+
+
+def _secret_variable(name: str, secret: str, key: str) -> Json:
+    return {"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key}}}

@@ -1,0 +1,153 @@
+"""Backups and restores in whole reconciles, with Jobs whose outcome the test decides."""
+
+import json
+
+import pytest
+
+from sybline_operator.cluster.kubernetes_api import KubernetesApi
+from sybline_operator.json_object import Json
+from sybline_operator.manifests import backup, network
+from sybline_operator.manifests.workload import pod_template
+from sybline_operator.metrics import Metrics
+from sybline_operator.names import RESTORE_ANNOTATION, Names
+from sybline_operator.reconcile import Context, reconcile
+from sybline_operator.resource.parsing import SpecError, parse_spec
+from tests.operator.desired import NAMES, wanted
+from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_once, settle
+
+S3 = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
+BACKUP = {"s3": S3, "schedule": "@daily"}
+JOBS = "/apis/batch/v1/namespaces/shop/jobs"
+RESTORE = f"{JOBS}/orders-restore"
+SEED = f"{ROOT}/configmaps/orders-seed"
+REQUEST = "/apis/sybline.io/v1alpha1/namespaces/shop/syblinebackups/now"
+RESULT = {"id": "20260101T000000Z-9", "time": NOW, "bytes": 70, "uploaded_bytes": 7, "seconds": 1.5, "warning": ""}
+
+
+def end_job(kube: Kube, path: str, container: str, report: Json, at: str = NOW) -> None:
+    """End a Job, whose pod reports through its termination message. It fails if the report has an error."""
+    is_failed = "error" in report
+    job = kube.objects.setdefault(path, {"metadata": {"name": path.rpartition("/")[2], "uid": path}})
+    job["status"] = {
+        "conditions": [{"type": "Failed" if is_failed else "Complete", "status": "True", "lastTransitionTime": at}]
+    }
+    state = {"terminated": {"exitCode": int(is_failed), "message": json.dumps(report)}}
+    kube.objects[f"{ROOT}/pods/of-a-job"] = {
+        "metadata": {
+            "name": "of-a-job",
+            "uid": "p",
+            "creationTimestamp": at,
+            "ownerReferences": [{"uid": path, "kind": "Job"}],
+            "labels": NAMES.component_selector(container),
+        },
+        "spec": {},
+        "status": {
+            "phase": "Failed" if is_failed else "Succeeded",
+            "containerStatuses": [{"name": container, "state": state}],
+        },
+    }
+
+
+def begin_restore(kube: Kube) -> None:
+    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP, "bootstrap": {"from": {}}}
+    settle(kube)
+    assert {CLAIM, RESTORE} <= kube.objects.keys()
+
+
+def test_backups_restart_no_member_and_their_jobs_are_let_in_but_are_no_members() -> None:
+    desired = wanted(backup=BACKUP, bootstrap={"from": {}})
+    assert pod_template(desired) == pod_template(wanted())
+    scheduled = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]
+    for job in (scheduled, backup.restore_job(desired, desired.spec.bootstrap.source, voters=2)):
+        assert not job["spec"]["template"]["metadata"]["labels"].items() & NAMES.selector.items()
+    rules = network.network_policy(wanted(backup=BACKUP, networkPolicy={"clients": []}))["spec"]["ingress"]
+    peers = [peer for rule in rules if {"protocol": "TCP", "port": 2221} in rule["ports"] for peer in rule["from"]]
+    labels = scheduled["spec"]["template"]["metadata"]["labels"]
+    assert any(peer["podSelector"]["matchLabels"].items() <= labels.items() for peer in peers)
+
+
+def test_the_longest_cluster_names_give_valid_and_distinct_job_names() -> None:
+    one, other = (Names("shop", "a" * 51 + last) for last in "bc")
+    assert one.backup_cron_job != other.backup_cron_job
+    assert (len(one.backup_cron_job), len(one.backup_job("uid"))) == (52, 63)
+
+
+@pytest.mark.parametrize(
+    ("spec", "text"),
+    [
+        ({"bootstrap": {"from": {}}}, "name the location"),
+        ({"backup": {**BACKUP, "timeZone": "Berlin"}}, "is not a time zone"),
+        ({"backup": BACKUP, "tls": {"clientAuth": "Required"}}, "certificateSecretName"),
+    ],
+)
+def test_a_spec_that_cannot_work_is_rejected(spec: Json, text: str) -> None:
+    with pytest.raises(SpecError, match=text):
+        parse_spec(spec)
+
+
+@pytest.mark.slow
+def test_no_member_starts_before_the_restore_has_succeeded(kube: Kube) -> None:
+    begin_restore(kube)
+    end_job(kube, RESTORE, "restore", {"error": "wrong pepper"})
+    ready = reconcile_once(kube)["Ready"]
+    assert (ready["reason"], "wrong pepper" in ready["message"]) == ("RestoreFailed", True)
+    for _ in range(2):
+        reconcile_once(kube, "2026-01-01T00:02:00Z")
+    assert "status" not in kube.objects[RESTORE], "it is retried"
+    assert not {WORKLOAD, SEED} & kube.objects.keys()
+    end_job(kube, RESTORE, "restore", {"backup": {**RESULT, "cluster_id": "shop.old"}})
+    settle(kube)
+    assert kube.objects[CLUSTER]["status"]["restoredFrom"] == {
+        "backup": RESULT["id"],
+        "time": NOW,
+        "clusterId": "shop.old",
+    }
+    assert RESTORE_ANNOTATION not in kube.objects[CLAIM]["metadata"]["annotations"]
+    assert {WORKLOAD, SEED, RESTORE} & kube.objects.keys() == {WORKLOAD}
+
+
+@pytest.mark.slow
+def test_an_abandoned_restore_leaves_no_half_filled_disk(kube: Kube) -> None:
+    begin_restore(kube)
+    kube.objects[CLUSTER]["spec"] = {}
+    settle(kube)
+    assert {CLAIM, RESTORE, SEED} & kube.objects.keys() == {SEED}
+
+
+@pytest.mark.slow
+def test_the_status_keeps_the_last_success_and_reports_failure_and_age(kube: Kube) -> None:
+    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
+    assert reconcile_once(kube)["BackedUp"]["reason"] == "NoBackupYet"
+    end_job(kube, f"{JOBS}/first", "backup", RESULT)
+    assert reconcile_once(kube)["BackedUp"]["status"] == "True"
+    del kube.objects[f"{JOBS}/first"]
+    settle(kube)
+    assert reconcile_once(kube, "2026-01-02T03:00:00Z")["BackedUp"]["reason"] == "BackupTooOld"
+    end_job(kube, f"{JOBS}/second", "backup", {"error": "the store is full"}, at="2026-01-02T03:00:00Z")
+    failed = reconcile_once(kube, "2026-01-02T03:00:00Z")["BackedUp"]
+    assert (failed["reason"], failed["message"]) == ("BackupFailed", "the store is full")
+    status, metrics = kube.objects[CLUSTER]["status"], Metrics()
+    assert (status["backup"]["lastSuccess"]["id"], status["backup"]["lastSuccessAge"]) == (RESULT["id"], "27h")
+    metrics.clusters.update(("shop", "orders"), status)
+    values = {
+        name: metrics.registry.get_sample_value(
+            f"sybline_operator_backup_{name}", {"namespace": "shop", "cluster": "orders"}
+        )
+        for name in ("last_success_timestamp_seconds", "max_age_seconds", "failing")
+    }
+    assert list(values.values()) == [1_767_225_600, 26 * 3600, 1]
+
+
+@pytest.mark.slow
+def test_a_request_says_what_it_waits_for(kube: Kube) -> None:
+    def reason() -> str:
+        reconcile(Context(KubernetesApi(kube.new_client()), "sybline:1", now=lambda: NOW), "shop", "orders")
+        return kube.objects[REQUEST]["status"]["conditions"][0]["reason"]
+
+    about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
+    kube.objects[REQUEST] = {"metadata": {**about, "creationTimestamp": NOW}, "spec": {"cluster": {"name": "orders"}}}
+    assert reason() == "NotConfigured"
+    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
+    assert reason() == "ClusterNotAvailable"
+    del kube.objects[CLUSTER]
+    assert reason() == "ClusterNotFound"
