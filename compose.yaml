@@ -10,8 +10,7 @@ x-member: &member
   stop_grace_period: 30s
   healthcheck:  # readiness instead of the image's liveness check, so that `up --wait` returns when there is a leader
     test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/7878 && printf "GET /readyz HTTP/1.0\r\n\r\n" >&3 && head -1 <&3 | grep " 200"']
-    interval: 3s
-    retries: 10
+    interval: 10s
     start_period: 3m
 
 x-settings: &settings
@@ -53,7 +52,7 @@ services:
     command: [console, "--listen=0.0.0.0:8080", "--server=member-1", "--server=member-2", "--server=member-3"]
     healthcheck:
       test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/8080']
-      interval: 3s
+      interval: 10s
       start_period: 3m
     ports: ["127.0.0.1:8080:8080"]
 

@@ -92,7 +92,7 @@ async def test_compose_survives_a_killed_member_and_new_containers(compose: tupl
 
 @pytest.mark.parametrize("command", RUN_COMMANDS, ids=["with the console", "by variables alone"])
 async def test_a_single_container_serves_and_becomes_healthy(command: str, name: str, network: str) -> None:
-    options = f"--name {name} --network {network} --health-interval 3s"
+    options = f"--name {name} --network {network} --health-interval 10s"
     command, ports = localize(command.replace("--name sybline", options))
     run(*shlex.split(command))
     try:
