@@ -115,6 +115,9 @@ async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(worl
     world.set_cluster()
     await world.settle()
     assert (world.reason(path), world.machine.permits(USER, Action.SUBMIT_MESSAGE)) == ("NotAllowed", False)
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
+    await world.settle()
+    assert (world.machine.permits(USER, Action.SUBMIT_MESSAGE), world.events()) == (True, ["NotAllowed"])
 
 
 @pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])

@@ -126,7 +126,10 @@ class _Reconcile:
         self._round.missing_since_s.clear()
         resources = self._list()
         reporter = Reporter(self._api, self._now, len(resources))
+        ends_s = self._index.clock() + limits.TOPOLOGY_RETRY_S
         for resource in resources:
+            if self._index.clock() >= ends_s:
+                return 0.0  # The cluster may be back before all resources say that it is away.
             reporter.report(resource, Outcome(), self._check_scope(resource) or error)
         if error.reason is Reason.CLUSTER_NOT_FOUND:
             existing = {(each.owner, each.target) for each in resources}

@@ -73,7 +73,9 @@ class Reporter:
         # Counts that are not known are removed, so that nobody takes an old one for current.
         named = {"queue": resource.target, **dict.fromkeys(COUNTS)} if is_queue else {"username": resource.target}
         is_applied = problem is None or problem.reason is Reason.DISABLED
-        applied = {"appliedGeneration": generation} if is_applied else {}
+        applied: Json = {"appliedGeneration": generation} if is_applied else {}
+        if problem is not None and problem.reason is Reason.NOT_ALLOWED:
+            applied["appliedGeneration"] = None  # What the operator revokes is no drift when it is allowed again.
         return {**named, **outcome.status, **applied, "observedGeneration": generation, "conditions": [ready]}
 
     def _are_counts_due(self, resource: Resource) -> bool:
