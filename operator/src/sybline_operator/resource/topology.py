@@ -11,8 +11,7 @@ from sybline.queue_options import FIELDS, QueueOptions
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import Metadata
-from sybline_operator.resource.part import Part, SecretKeyRef
-from sybline_operator.resource.spec import Duration
+from sybline_operator.resource.part import Duration, Part, SecretKeyRef
 
 QUEUE_KIND: Final = "SyblineQueue"
 USER_KIND: Final = "SyblineUser"
