@@ -24,6 +24,7 @@ services:
     environment:
       <<: *settings
       SYBLINE_MEMBER__ID: "1"
+      SYBLINE_MEMBER__NAME: member-1
       SYBLINE_MEMBER__ADDRESS: member-1:1111
       SYBLINE_MEMBER__PEERS: 2=member-2,3=member-3
     ports: ["127.0.0.1:2221:2221", "127.0.0.1:7878:7878"]  # gRPC; REST, health and metrics
@@ -33,6 +34,7 @@ services:
     environment:
       <<: *settings
       SYBLINE_MEMBER__ID: "2"
+      SYBLINE_MEMBER__NAME: member-2
       SYBLINE_MEMBER__ADDRESS: member-2:1111
       SYBLINE_MEMBER__PEERS: 1=member-1,3=member-3
     ports: ["127.0.0.1:2222:2221", "127.0.0.1:7879:7878"]
@@ -42,6 +44,7 @@ services:
     environment:
       <<: *settings
       SYBLINE_MEMBER__ID: "3"
+      SYBLINE_MEMBER__NAME: member-3
       SYBLINE_MEMBER__ADDRESS: member-3:1111
       SYBLINE_MEMBER__PEERS: 1=member-1,2=member-2
     ports: ["127.0.0.1:2223:2221", "127.0.0.1:7880:7878"]
