@@ -90,8 +90,9 @@ proto-check: proto
 	@touch $@
 
 lock: .venv-tools/.synced  ## resolve the requirements again; versions that still fit stay (UPGRADE=name: raise one)
-	for extra in broker operator; do $(COMPILE) --extra $$extra pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	$(COMPILE) --all-extras --group dev pyproject.toml -o requirements/dev.txt
+	for extra in broker operator; do \
+	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	for group in build lock peers; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 
 unit: sync  ## tests without processes: unit, property, replay, simulation

@@ -18,3 +18,11 @@ def test_every_package_in_an_image_and_every_tool_that_builds_it_is_named_by_a_h
         # pip fetches what it needs to build a package from source without a hash, whatever it was told.
         needs_no_tools = "--no-index", "--no-build-isolation", "--only-binary :all:", "-r requirements/build.txt"
         assert any(each in call for each in needs_no_tools), call
+
+
+@pytest.mark.parametrize("image", ["broker", "operator"])
+def test_an_image_has_the_versions_that_the_tests_run_with(image: str) -> None:
+    def pins(name: str) -> set[str]:
+        return set(re.findall(r"^[\w.-]+==\S+", (ROOT / "requirements" / f"{name}.txt").read_text(), re.MULTILINE))
+
+    assert pins(image) - pins("dev") == set()

@@ -1,4 +1,4 @@
-# Replicas elect a leader through a Lease in the release's namespace. A standby takes over about 20 s after its node fails.
+# Replicas elect a leader through a Lease in the release's namespace. A standby takes over about 20 s after a node fails.
 replicas: 2
 # The operator's own image.
 image:
