@@ -275,7 +275,8 @@ WORKFLOWS: Final = (
         (
             *around("CreateRestoreClaim"),
             *("after-CreateRestoreJob", "after-RecordRestore", "after-DeleteRestoreJob", "after-FinishRestore"),
-            *around("SetReplicas", "RecordFounding"),
+            *around("SetReplicas"),
+            "before-RecordFounding",  # The status has the record by then, so the step is not repeated.
         ),
         on_one_passage=True,
         before=crash_backups.back_up_messages,
