@@ -219,7 +219,7 @@ MEMBER: Final = (
         title="Memory",
         answers="Above the high watermark, a memory alarm is raised and publishes may be rejected.",
         queries={
-            "{{pod}}": f"process_resident_memory_bytes{{{_CLUSTER}}}",
+            "{{pod}}": f"sybline_memory_used_bytes{{{_CLUSTER}}} or process_resident_memory_bytes{{{_CLUSTER}}}",
             "high mark": f"min(sybline_memory_high_mark_bytes{{{_CLUSTER}}} > 0)",
         },
         unit="bytes",

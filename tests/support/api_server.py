@@ -13,6 +13,7 @@ import grpc
 from sybline import limits
 from sybline.api import server
 from sybline.api.context import ApiContext, MemberHealthInfo
+from sybline.api.in_flight import InFlight
 from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.api.stored_sessions import StoredSessions
@@ -24,6 +25,7 @@ from sybline.config.common import EffectiveSettings
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened
+from sybline.util.memory_budget import MemoryBudget
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.manual_clock import ManualClock
@@ -74,6 +76,7 @@ class Api:
         store: StoreOptions | None = None,
         cluster_id: str = CLUSTER_ID,
         body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
+        budget: MemoryBudget | None = None,
     ) -> None:
         """`store`: where sessions are kept; None: in the log."""
         self.clock = ManualClock()
@@ -106,6 +109,7 @@ class Api:
             has_shared_address=lambda: self.has_shared_address,
             stored_sessions=self.stored,
             body_bytes_max=body_bytes_max,
+            in_flight=InFlight(budget or MemoryBudget()),
         )
         self.admin = Caller(ADMIN, consumer_named("admin of the test"))
         self.ended_because: list[str] = []  # a member would have ended its process
@@ -179,6 +183,7 @@ async def serving_api(
     store: StoreOptions | None = None,
     cluster_id: str = CLUSTER_ID,
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
+    budget: MemoryBudget | None = None,
 ) -> AsyncIterator[Api]:
     """Serve for the time of a block."""
     api = Api(
@@ -188,6 +193,7 @@ async def serving_api(
         store=store,
         cluster_id=cluster_id,
         body_bytes_max=body_bytes_max,
+        budget=budget,
     )
     await api.start()
     try:

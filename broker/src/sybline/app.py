@@ -19,6 +19,7 @@ from starlette.types import ASGIApp
 
 from sybline import limits
 from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
+from sybline.api.in_flight import InFlight
 from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
@@ -26,7 +27,7 @@ from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
 from sybline.config.common import EffectiveSettings, log_overridden_settings
 from sybline.config.loader import Loaded
-from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks
+from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks, memory_budget
 from sybline.config.problems import ConfigError
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
@@ -90,6 +91,7 @@ class MemberProcess:
         self._hasher = PasswordHasher(
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=tuple(each.encode() for each in earlier.get("passwords.pepper", ())),
+            at_once=memory_budget(settings.limits).hashes_at_once,
         )
         polls = RecentPolls(self._clock)
         self._member = Member(
@@ -341,6 +343,7 @@ class MemberProcess:
             stored_sessions=self._stored_sessions,
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
+            in_flight=InFlight(memory_budget(settings.limits)),
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(
                 limits.REFUSED_REQUEST_BYTES_MAX,

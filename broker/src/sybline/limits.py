@@ -162,6 +162,7 @@ FAILED_LOGIN_TABLE_MAX: Final = 10_000  # The most entries in the table of faile
 WRONG_PASSWORDS_KNOWN_MAX: Final = 8  # The most digests of wrong passwords that are kept per user and address.
 
 # --- Replication and storage ---
+# A member with less than 1 GiB of memory has smaller buffers than these; see `util/memory_budget.py`.
 PENDING_PROPOSAL_BYTES_MAX: Final = 64 * MIB  # The most bytes of pending proposals on a member (Z-1).
 FORWARDED_PER_PEER_MAX: Final = 10_000  # The most proposals and reads in flight from one member to the leader.
 REJECTED_RETRY_S: Final = 0.05  # The delay before a proposal or read that the leader rejected is retried.

@@ -1,6 +1,7 @@
 """A message is leased only to a caller that can receive it."""
 
 import asyncio
+import base64
 import json
 from typing import Any
 
@@ -92,3 +93,18 @@ async def test_head_leases_nothing(site: Site) -> None:
         assert (response.status, response.headers["allow"]) == (405, "GET")
     assert await site.counts("orders") == (1, 0)
     assert (await site.ask("HEAD", "/info/queues")).status == 200
+
+
+@pytest.mark.slow
+async def test_a_large_response_counts_as_in_flight_until_its_caller_has_read_it(site: Site) -> None:
+    await site.create_queue("orders")
+    await site.publish("orders", "x" * 5_000_000)  # more than the sockets buffer
+    sending = site.api.parts.in_flight.sending
+    async with dialled(site.port) as (reader, writer):
+        writer.write(site.long_poll("orders"))
+        await reader.readuntil(b'"data":"')
+        assert await site.counts("orders") == (0, 1)
+        assert sending._held
+        assert base64.b64decode(await reader.readexactly(6_666_668)) == b"x" * 5_000_000
+        assert await reader.readexactly(3) == b'"}]'
+        await wait_for(lambda: not sending._held, what="the memory is released")

@@ -283,6 +283,7 @@ def test_membership_storage_and_shortages_are_shown(metrics: Metrics) -> None:
         "sybline_install_received_bytes": 250,
         "sybline_install_bytes": 1000,
         "sybline_disk_low_mark_bytes": 4500,
+        "sybline_memory_used_bytes": 3500,
         "sybline_memory_high_mark_bytes": 3400,
         'sybline_resource_short{resource="memory"}': 1,
         'sybline_resource_short{resource="disk"}': 0,

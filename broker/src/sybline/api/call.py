@@ -31,8 +31,9 @@ Token: TypeAlias = tuple[bytes, str | None]
 class HttpContext:
     """The attributes that a REST request has in addition to gRPC's servicer context."""
 
-    def __init__(self, password: tuple[str, str] | None) -> None:
+    def __init__(self, password: tuple[str, str] | None, content_bytes: int | None = None) -> None:
         self.password = password  # The user name and password, if they were sent instead of a token.
+        self.content_bytes = content_bytes  # The size of the body, if the client has announced it.
         self.on_undelivered: list[Callable[[], None]] = []  # Called if the client disconnects before the response.
 
 
@@ -57,6 +58,10 @@ class Call:
     def remaining_s(self) -> float:
         """Return the seconds until the deadline, or a value <= 0 if it has passed."""
         return self._ends_s - self._clock.monotonic_s()
+
+    def wait_s(self) -> float:
+        """Return how long the call may wait for a resource, so that the client still learns that nothing was done."""
+        return self.remaining_s() * limits.SHARE_OF_DEADLINE
 
     def token(self) -> Token | None:
         """Return the token from the legacy header pair or from `authorization`, or None if there is none."""

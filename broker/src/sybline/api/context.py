@@ -1,11 +1,12 @@
 """The objects that the API needs from the rest of the member. `app` builds them once."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from sybline import limits
+from sybline.api.in_flight import InFlight
 from sybline.api.polls import RecentPolls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
@@ -13,6 +14,7 @@ from sybline.clock import Clock
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
 from sybline.state_machine.machine import StateMachine
+from sybline.util.memory_budget import largest_request_bytes
 
 if TYPE_CHECKING:
     from sybline.api.stored_sessions import StoredSessions  # it imports Redis's client, which few members need
@@ -121,11 +123,12 @@ class ApiContext:
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
     # Larger requests are read up to this size, so that they can be rejected with a reason.
     refused_request_bytes_max: int = limits.REFUSED_REQUEST_BYTES_MAX
+    in_flight: InFlight = field(default_factory=InFlight)
 
     @property
     def request_bytes_max(self) -> int:
-        """Return the size of the largest request: a batch of the usual size, or one message with the largest body."""
-        return max(limits.MESSAGE_BYTES_MAX, self.body_bytes_max + limits.MESSAGE_OVERHEAD_BYTES)
+        """Return the size of the largest request."""
+        return largest_request_bytes(self.body_bytes_max)
 
     @property
     def read_bytes_max(self) -> int:

@@ -16,11 +16,12 @@ import structlog
 from google.protobuf.message import DecodeError
 
 from sybline import limits
-from sybline.api.call import Call, Context
+from sybline.api.call import Call, Context, HttpContext
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import abort_call, describe
 from sybline.api.errors import CallError, call_error, strip_traceback
 from sybline.api.gate import Gate
+from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
 from sybline.api.validation import invalid
 from sybline.errors import SyblineError
@@ -44,6 +45,7 @@ class Method(Generic[RequestT]):
     serve: Callable[[Call, RequestT], Awaitable[bytes]]
     needs_session: bool = True
     takes_password: bool = False  # It accepts a password instead of a session, because a login needs a leader.
+    is_publish: bool = False  # It waits for memory (Z-7). Other methods never do, so acks get through.
 
 
 class Dispatcher:
@@ -53,6 +55,7 @@ class Dispatcher:
         self._clock = parts.clock
         self._metrics = parts.metrics
         self._gate = gate
+        self._in_flight = parts.in_flight
         self._request_bytes_max = parts.request_bytes_max
         self.pending = PendingRequests(parts.read_bytes_max)  # Shared by all services of this port.
         # Counted per method, so that a client that leaves health check responses unread cannot block logins.
@@ -82,7 +85,9 @@ class Dispatcher:
     async def dispatch(self, path: str, context: Context) -> bytes | CallError:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
-        response = await self._serve_guarded(path, context, partial(self._serve, path, self._methods[path]))
+        method = self._methods[path]
+        serve = partial(self._serve_publish, method) if method.is_publish else partial(self._serve, path, method)
+        response = await self._serve_guarded(path, context, serve)
         if not self._may_respond.is_set():
             await self._may_respond.wait()
         return response
@@ -159,11 +164,43 @@ class Dispatcher:
         else:
             unauthenticated = self._unauthenticated[path]
             raw = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
+        return await method.serve(call, _parse(method, raw))
+
+    async def _serve_publish(self, method: Method[Any], call: Call) -> bytes:
+        """Like `_serve`, with backpressure. gRPC hides the size of an unread request, so it counts as the largest."""
+        check_metadata(call.metadata)
+        call.caller = await self._gate.find_caller(call)
+        context, session, in_flight = call.context, call.caller.consumer, self._in_flight
+        size = (isinstance(context, HttpContext) and context.content_bytes) or self._request_bytes_max
+        receiving: Reservation | None = None
+        replicating: Reservation | None = None
         try:
-            request = method.parse(raw)
-        except DecodeError as error:
-            raise invalid("request", "request is malformed") from error
-        return await method.serve(call, request)
+            if size > LARGE_BYTES:
+                receiving = in_flight.receiving.try_reserve(session, size) or await in_flight.receiving.reserve(
+                    session, size, within_s=call.wait_s()
+                )
+            raw = await read_request(context, asyncio.timeout(call.remaining_s()))
+            check_request_size(raw, self._request_bytes_max)
+            if receiving is not None and len(raw) > LARGE_BYTES:
+                receiving.shrink(len(raw))
+                replicating = await in_flight.replicating.reserve(session, len(raw), within_s=call.wait_s())
+        finally:
+            if receiving is not None:
+                receiving.release()
+        try:
+            request = _parse(method, raw)
+            del raw
+            return await method.serve(call, request)
+        finally:
+            if replicating is not None:
+                replicating.release()
+
+
+def _parse(method: Method[RequestT], raw: bytes) -> RequestT:
+    try:
+        return method.parse(raw)
+    except DecodeError as error:
+        raise invalid("request", "request is malformed") from error
 
 
 class Service(grpc.GenericRpcHandler):

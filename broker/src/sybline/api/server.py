@@ -68,7 +68,6 @@ OPTIONS: Final = (
     ("grpc.http2.max_ping_strikes", 2),
     # Otherwise gRPC buffers a bandwidth-delay product for each connection with an unread stream.
     ("grpc.http2.bdp_probe", 0),
-    ("grpc.http2.lookahead_bytes", limits.UNREAD_BYTES),
 )
 
 
@@ -131,7 +130,12 @@ class ApiServer:
         self._die = die
         self._gate = Gate(parts)
         self._dispatcher = Dispatcher(parts, self._gate)
-        self._bodies = BodyReader(parts.log.payload, parts.log.read_ahead, MessageIds(parts.cluster_id))
+        self._bodies = BodyReader(
+            parts.log.payload,
+            parts.log.read_ahead,
+            MessageIds(parts.cluster_id),
+            cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
+        )
         self._long_calls = LongCalls(parts)
         self._streams = StreamsService(
             parts, self._gate, self._dispatcher, self._bodies, self._long_calls, age_s=connection_age_s
@@ -152,6 +156,7 @@ class ApiServer:
             options=(
                 *OPTIONS,
                 ("grpc.max_receive_message_length", self._parts.read_bytes_max),
+                ("grpc.http2.lookahead_bytes", self._parts.in_flight.budget.unread_bytes),
                 _connections_limit(self._reserved_files),
                 *_connection_age(self._connection_age_s),
             ),

@@ -41,9 +41,16 @@ _HASHING_NICENESS: Final = 10  # The event loop must take priority on a machine 
 
 
 class PasswordHasher:
-    """Hashes and verifies passwords, PASSWORD_HASHES_AT_ONCE at a time. PASSWORD_HASH_QUEUE_MAX more may wait."""
+    """Hashes and verifies passwords, `at_once` at a time. About PASSWORD_HASH_QUEUE_MAX more may wait."""
 
-    def __init__(self, *, pepper: bytes = b"", earlier_peppers: Sequence[bytes] = (), cost_n: int = COST_N) -> None:
+    def __init__(
+        self,
+        *,
+        pepper: bytes = b"",
+        earlier_peppers: Sequence[bytes] = (),
+        cost_n: int = COST_N,
+        at_once: int = limits.PASSWORD_HASHES_AT_ONCE,
+    ) -> None:
         """`pepper` keys every hash, unless it is empty. `cost_n` is scrypt's N, which only tests lower.
 
         `earlier_peppers` are the same pepper as release 0.1.0 may have read it. A stored hash names the one it needs.
@@ -51,9 +58,7 @@ class PasswordHasher:
         self._pepper = pepper
         self._peppers = {_pepper_check(each): each for each in (*earlier_peppers, pepper)}
         self._cost_n = cost_n
-        self._pool = ThreadPoolExecutor(
-            limits.PASSWORD_HASHES_AT_ONCE, thread_name_prefix="password-hash", initializer=_lower_priority
-        )
+        self._pool = ThreadPoolExecutor(at_once, thread_name_prefix="password-hash", initializer=_lower_priority)
         self._lock = threading.Lock()
         self._cache_secret = secrets.token_bytes(DIGEST_BYTES)
         self._verified: dict[bytes, None] = {}  # The verified passwords, keyed by `_cache_key`.

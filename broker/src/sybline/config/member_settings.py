@@ -14,6 +14,7 @@ from sybline.replication.pressure import Marks
 from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
+from sybline.util.memory_budget import IDLE_BYTES, MAPPED_FILES_BYTES, MemoryBudget, largest_request_bytes
 from sybline.util.process import usable_bytes
 from sybline.util.text import trim
 
@@ -50,6 +51,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         checkpoint=CheckpointDistance(entries=settings.raft.checkpoint_entries),
         journal=journal_options(settings),
         marks=memory_and_disk_marks(settings.limits),
+        budget=memory_budget(settings.limits),
         tls=tls,
     )
 
@@ -94,9 +96,19 @@ def memory_and_disk_marks(chosen: LimitsSection) -> Marks:
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
         memory_bytes = int(usable_bytes() * chosen.memory_high_mark_ratio)
-    return Marks(chosen.disk_low_mark_bytes, chosen.disk_low_mark_ratio, memory_bytes)
+    counts_mapped_files = chosen.memory_high_mark_bytes is not None
+    return Marks(chosen.disk_low_mark_bytes, chosen.disk_low_mark_ratio, memory_bytes, counts_mapped_files)
+
+
+def memory_budget(chosen: LimitsSection) -> MemoryBudget:
+    """Return the buffer sizes that fit below the memory watermark."""
+    marks = memory_and_disk_marks(chosen)
+    idle_bytes = IDLE_BYTES + (MAPPED_FILES_BYTES if marks.counts_mapped_files else 0)
+    return MemoryBudget(max(0, marks.memory_high_bytes - idle_bytes), largest_request_bytes(chosen.body_bytes_max))
 
 
 def journal_options(settings: Settings) -> JournalOptions:
     """Return the storage options of the log."""
-    return JournalOptions(compress_cold=settings.storage.compress_cold)
+    return JournalOptions(
+        recent_bytes=memory_budget(settings.limits).recent_entries_bytes, compress_cold=settings.storage.compress_cold
+    )

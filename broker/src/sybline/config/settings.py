@@ -230,7 +230,8 @@ class LimitsSection(Section):
     )
     memory_high_mark_ratio: values.Live[values.MemoryRatio] = Field(
         default=limits.MEMORY_HIGH_MARK_RATIO_DEFAULT,
-        description="The memory watermark as a fraction of the machine's memory or the cgroup limit.",
+        description="The memory watermark as a fraction of the machine's memory or the cgroup limit. Mapped files do "
+        "not count towards it.",
     )
 
 

@@ -33,6 +33,8 @@ class Marks:
     disk_low_bytes: int = limits.DISK_LOW_MARK_BYTES_DEFAULT
     disk_low_ratio: float = limits.DISK_LOW_MARK_RATIO_DEFAULT
     memory_high_bytes: int = 0  # 0 disables the memory alarm
+    # The kernel drops mapped files before it kills a process, so a mark that derives from the limit ignores them.
+    counts_mapped_files: bool = True
 
     def disk_low_mark_bytes(self, total_bytes: int) -> int:
         """Return the free bytes below which a disk of this size is almost full: the smaller of both watermarks."""

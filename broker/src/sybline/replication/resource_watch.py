@@ -16,7 +16,7 @@ import structlog
 
 from sybline import limits
 from sybline.replication.pressure import Marks, Pressure, Resource
-from sybline.util.process import open_files, open_files_max, release_free_memory, resident_bytes
+from sybline.util.process import anonymous_bytes, open_files, open_files_max, release_free_memory, resident_bytes
 
 log = structlog.get_logger(__name__)
 
@@ -51,14 +51,14 @@ class ResourceUse:
     short_of: frozenset[str] = frozenset()  # names of resources
 
 
-def measure(directory: Path) -> Measured:
+def measure(directory: Path, with_mapped_files: bool = True) -> Measured:
     """Measure each resource separately, because a process that can open no more files can still ask for its disk."""
     errors: dict[str, str] = {}
     disk = _ask(Resource.DISK.value, lambda: shutil.disk_usage(directory), errors)
     return Measured(
         disk_free_bytes=None if disk is None else disk.free,
         disk_total_bytes=0 if disk is None else disk.total,
-        resident_bytes=_ask(Resource.MEMORY.value, resident_bytes, errors),
+        resident_bytes=_ask(Resource.MEMORY.value, resident_bytes if with_mapped_files else anonymous_bytes, errors),
         open_files=_ask(OPEN_FILES, open_files, errors),
         errors=errors,
     )
@@ -155,7 +155,9 @@ class ResourceWatch:
     async def _measure_in_thread(self) -> Measured:
         """Measure outside the loop. A disk that hangs blocks one thread, however often this is called."""
         if self._measuring is None:
-            self._measuring = asyncio.get_running_loop().run_in_executor(None, measure, self._directory)
+            self._measuring = asyncio.get_running_loop().run_in_executor(
+                None, measure, self._directory, self._marks.counts_mapped_files
+            )
         for _ in range(WAITS_MAX):
             await asyncio.wait({self._measuring}, timeout=limits.RESOURCES_INTERVAL_S)
             if self._measuring.done():

@@ -2,17 +2,21 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Final
 
 from starlette.requests import Request
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from sybline import limits
 from sybline.api.errors import CallError, Word, call_error
 from sybline.http.server import take_slot
+from sybline.rest.calls import AFTER_RESPONSE
 from sybline.rest.errors import error_response
 
 _RETRY_S: Final = 1.0
+_CHUNK_BYTES: Final = 256 * limits.KIB
 
 
 class RequestsInFlight:
@@ -57,8 +61,8 @@ class RestAdmission:
         request = Request(scope)
         error = self._find_obstacle(request)
         if error is None:
-            with self._requests:
-                await self._app(scope, receive, send)
+            with self._requests, ExitStack() as scope[AFTER_RESPONSE]:
+                await self._app(scope, receive, partial(_send_in_chunks, send))
         else:
             response = error_response(request, error)
             response.headers["connection"] = "close"  # so that a retry can reach another member
@@ -75,3 +79,12 @@ class RestAdmission:
             text = "this member has reached its limit of REST connections (rest.max_connections)"
             return call_error("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
         return None
+
+
+async def _send_in_chunks(send: Send, message: Message) -> None:
+    """Send a large body as fast as the client reads it. In one part, it would be buffered whole and count as sent."""
+    body = message.get("body", b"")
+    last = max(0, len(body) - _CHUNK_BYTES)
+    for start in range(0, last, _CHUNK_BYTES):
+        await send({**message, "body": body[start : min(start + _CHUNK_BYTES, last)], "more_body": True})
+    await send({**message, "body": body[last:]} if last else message)

@@ -39,6 +39,7 @@ _STATUSES_OF_REASONS: Final = {"DISK_FULL": 507, _NOT_JSON: 415}
 _BEFORE_JSON: Final = b"\xef\xbb\xbf \t\r\n"  # A byte order mark and whitespace.
 _TOO_LARGE_STATUS: Final = 413
 _ESCAPE_BYTES: Final = len(r"\u0000")  # The longest JSON encoding of one byte of text.
+AFTER_RESPONSE: Final = "sybline.after_response"  # The ASGI scope has an ExitStack that closes once it is sent.
 _FETCH: Final = "/MQ.MQEndpoints/GetMessages"
 SERVICES: Final = {
     "Messages": mq_pb2.DESCRIPTOR.services_by_name["MQEndpoints"],
@@ -81,7 +82,9 @@ class HttpCall(HttpContext):
             Unauthorised: The method needs a session, and the `Authorization` header is missing or malformed.
         """
         shown = read_authorization(request) if needs_session else Authorization()
-        super().__init__(shown.password)
+        length = request.headers.get("content-length", "")
+        is_announced = length.isdecimal() and "transfer-encoding" not in request.headers  # Chunking overrides it.
+        super().__init__(shown.password, int(length) if is_announced else None)
         self.sent: Mapping[str, str] = {}  # The initial metadata, which carries the token of a login.
         self.request = request
         self._asked = asked
@@ -100,8 +103,13 @@ class HttpCall(HttpContext):
         try:
             response = await (self._fetch(dispatch) if path == _FETCH else dispatch(path, self))
         finally:
+            # The response of a fetch takes memory until the client has read it.
+            after_response = self.request.scope.get(AFTER_RESPONSE) if path == _FETCH else None
             for done in self._done:
-                done(self)
+                if after_response is None:
+                    done(self)
+                else:
+                    after_response.callback(done, self)
         if isinstance(response, CallError):
             raise response
         return response

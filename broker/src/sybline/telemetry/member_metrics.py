@@ -222,10 +222,14 @@ _OF_RESOURCES: Final[tuple[tuple[Family, Callable[[ResourceUse], int]], ...]] = 
         lambda use: use.disk_low_mark_bytes,
     ),
     (
+        Family("sybline_memory_used_bytes", "gauge", "Memory that counts towards the memory watermark."),
+        lambda use: use.memory_used_bytes,
+    ),
+    (
         Family(
             "sybline_memory_high_mark_bytes",
             "gauge",
-            "Resident memory above which the memory alarm is raised, or 0 if disabled.",
+            "Used memory above which the memory alarm is raised, or 0 if disabled.",
         ),
         lambda use: use.memory_high_mark_bytes,
     ),

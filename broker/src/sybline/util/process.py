@@ -85,6 +85,12 @@ def resident_bytes() -> int:
     return int(_STATM.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
+def anonymous_bytes() -> int:
+    """Like `resident_bytes`, without the mapped files, which are mostly code."""
+    _, resident, mapped, *_ = map(int, _STATM.read_text().split())
+    return (resident - mapped) * os.sysconf("SC_PAGE_SIZE")
+
+
 def usable_bytes() -> int:
     """Return the memory limit of this process: the machine's memory, or a lower cgroup limit."""
     physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

@@ -15,6 +15,7 @@ from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import forbidden, queue_not_found, rejection_error
 from sybline.api.gate import Gate
+from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.legacy.slow_readers import LargeResponses
 from sybline.api.polls import PollReports, poll_note
 from sybline.api.validation import check_fetch, read_flag, read_wait_ms
@@ -25,7 +26,6 @@ from sybline.errors import NotApplied, SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange
 from sybline.state_machine.replies import CheckedOut, Rejected
-from sybline.state_machine.sizes import average_size
 from sybline.v1 import mq_pb2
 
 _NOTHING = b""  # An empty MessageCollection, encoded.
@@ -67,7 +67,7 @@ class FetchMethod:
         self._reports = PollReports(parts.clock)
         self._bodies = bodies
         self._long_calls = long_calls
-        self._large_responses = LargeResponses()
+        self._large_responses = LargeResponses(parts.in_flight.sending)
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
@@ -167,8 +167,9 @@ class FetchMethod:
         return response
 
     async def _encode_response(self, call: Call, reply: CheckedOut) -> bytes:
-        if sum(each.count * average_size(each.size_bytes) for each in reply.deliveries) > limits.LARGE_ANSWER_BYTES:
-            await self._large_responses.acquire_slot(call)
+        size = body_bytes_of(reply.deliveries)
+        if size > LARGE_BYTES:
+            await self._large_responses.admit(call, size)
         return b"".join(await self._bodies.read(reply.deliveries, within_s=call.remaining_s()))
 
     def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[Outcome]") -> None:

@@ -37,7 +37,7 @@ def _methods(parts: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Meth
     leadership = LeaderMethod(parts)
     return (
         Method("GetMessages", mq.RequestMessageData.FromString, fetching.get_messages),
-        Method("SubmitMessage", mq.MessageInfo.FromString, publishing.submit_message),
+        Method("SubmitMessage", mq.MessageInfo.FromString, publishing.submit_message, is_publish=True),
         Method("CreateQueue", mq.QueueInfo.FromString, queues.create_queue),
         Method("Ack", mq.AckUpdate.FromString, acking.ack),
         Method("Login", mq.Credentials.FromString, sessions.login, needs_session=False),
@@ -47,7 +47,7 @@ def _methods(parts: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Meth
         Method("AddRoutingKey", mq.AddRoute.FromString, queues.add_routing_key),
         Method("DeleteRoutingKey", mq.DeleteRoute.FromString, queues.delete_routing_key),
         Method("CreateUser", mq.UserCreds.FromString, accounts.create_user),
-        Method("SubmitBatchedMessages", mq.BatchMessages.FromString, publishing.submit_batch),
+        Method("SubmitBatchedMessages", mq.BatchMessages.FromString, publishing.submit_batch, is_publish=True),
         Method("IsLeaderNode", mq.LeaderNodeRequest.FromString, leadership.is_leader_node, needs_session=False),
         Method("DeleteUser", mq.UserInformation.FromString, accounts.delete_user),
         Method("BatchAck", mq.BatchAckUpdate.FromString, acking.batch_ack),

@@ -17,6 +17,7 @@ from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
 from sybline.api.gate import Gate
+from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.preauth import read_request
 from sybline.api.validation import check_queue_name, invalid
 from sybline.delivery.batcher import Outcome
@@ -189,7 +190,8 @@ class ConsumeStream:
             self._reader.wake()
             is_ending_due = consumer.is_drained and not is_ending_sent
             if deliveries:
-                await self._send(self._begin_response(), deliveries)
+                size = body_bytes_of(deliveries)
+                await (self._send_large(deliveries, size) if size > LARGE_BYTES else self._send(deliveries))
             elif is_ending_due or self._is_keepalive_due or self._is_answer_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
@@ -227,8 +229,16 @@ class ConsumeStream:
             self._answer_timer = None
         return pb.ConsumeResponse(answered=self._answered, answered_too_late=consumer.too_late)
 
-    async def _send(self, response: pb.ConsumeResponse, deliveries: Sequence[Delivery]) -> None:
-        parts = self._parts
+    async def _send_large(self, deliveries: Sequence[Delivery], size: int) -> None:
+        """Wait for memory first (Z-7). The bodies stay in the log meanwhile."""
+        reservation = await self._parts.in_flight.sending.reserve(self._call.caller.consumer, size, within_s=DISK_S)
+        try:
+            await self._send(deliveries)
+        finally:
+            reservation.release()
+
+    async def _send(self, deliveries: Sequence[Delivery]) -> None:
+        parts, response = self._parts, self._begin_response()
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         deliveries, facts = parts.machine().dead_letters(self._consumer.queue, deliveries)

@@ -1,12 +1,13 @@
 """Streams.Publish: receives frames of messages and sends cumulative confirms (T-1, T-2).
 
-Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. At FRAMES_IN_HAND_MAX or
-FRAMES_IN_HAND_BYTES_MAX in flight, the stream is no longer read, which applies backpressure to the client.
+Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. For backpressure, the
+stream is not read while too many frames or bytes are unconfirmed, or a large frame waits for memory (Z-7).
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Sequence
+from contextlib import ExitStack
 from itertools import accumulate
 from typing import Final
 
@@ -18,6 +19,7 @@ from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import Call
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
+from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.validation import invalid
 from sybline.delivery.batcher import Outcome
@@ -39,10 +41,13 @@ _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 class _Frame:
     """A frame that was read and is not confirmed yet."""
 
-    __slots__ = ("_confirmer", "bytes", "first", "last", "outcome", "refused", "rows")
+    __slots__ = ("_confirmer", "_reservation", "bytes", "first", "last", "outcome", "refused", "rows")
 
-    def __init__(self, first: int, content: FrameContent, bytes_: int, confirmer: Wakeup) -> None:
+    def __init__(
+        self, first: int, content: FrameContent, bytes_: int, confirmer: Wakeup, reservation: Reservation | None
+    ) -> None:
         self._confirmer = confirmer
+        self._reservation = reservation
         self.first = first
         self.bytes = bytes_
         self.rows = content.rows
@@ -53,6 +58,8 @@ class _Frame:
     def on_outcome(self, outcome: Outcome) -> None:
         """Record what has become of the frame."""
         self.outcome = outcome
+        if self._reservation is not None:
+            self._reservation.release()
         self._confirmer.wake()
 
     def refusals(self, reply: AnyReply) -> list[RejectedMessages]:
@@ -82,6 +89,8 @@ class PublishStream:
         self._log = parts.log
         self._multiplexer = multiplexer
         self._body_bytes_max = parts.body_bytes_max
+        self._replicating = parts.in_flight.replicating
+        self._frames_bytes_max = parts.in_flight.budget.stream_bytes
         self._call = call
         self._frames: deque[_Frame] = deque()
         self._frames_bytes = 0
@@ -119,16 +128,28 @@ class PublishStream:
 
     async def _read(self) -> None:
         while not self._is_read:
-            if len(self._frames) >= limits.FRAMES_IN_HAND_MAX or self._frames_bytes >= limits.FRAMES_IN_HAND_BYTES_MAX:
+            if len(self._frames) >= limits.FRAMES_IN_HAND_MAX or self._frames_bytes >= self._frames_bytes_max:
                 await self._reader.wait()
                 continue
             raw = await self._call.context.read()
             if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
                 return
-            self._propose_frame(raw)
+            if len(raw) > LARGE_BYTES:
+                await self._propose_large_frame(raw)
+            else:
+                self._propose_frame(raw)
             del raw  # It holds up to 4 MiB, and the next frame may come much later.
 
-    def _propose_frame(self, raw: bytes) -> None:
+    async def _propose_large_frame(self, raw: bytes) -> None:
+        session = self._call.caller.consumer
+        reservation = await self._replicating.reserve(session, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
+        with ExitStack() as undo:
+            undo.callback(reservation.release)
+            if not self._is_read:
+                self._propose_frame(raw, reservation)
+                undo.pop_all()
+
+    def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> None:
         blocker = find_publish_blocker(self._log)
         if blocker is not None:
             raise blocker
@@ -142,7 +163,7 @@ class PublishStream:
             )
         first = self._check_numbers(request)
         content = read_frame(request, memoryview(data)[start:end], first, self._body_bytes_max)
-        frame = _Frame(first, content, len(raw), self._confirmer)
+        frame = _Frame(first, content, len(raw), self._confirmer, reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         command = EnqueueFrame(

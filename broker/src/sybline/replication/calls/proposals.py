@@ -74,6 +74,7 @@ class Proposals:
         clock: Clock,
         observer: Observer,
         log_now_ms: Callable[[], int] = lambda: 0,
+        pending_bytes_max: int = limits.PENDING_PROPOSAL_BYTES_MAX,
     ) -> None:
         """`origin` identifies this process, and no other process has the same one.
 
@@ -88,6 +89,7 @@ class Proposals:
         self._next_sequence = 1
         self._lowest = 1  # no waiter has a smaller sequence
         self._pending_bytes = 0
+        self._pending_bytes_max = pending_bytes_max
         self._route_open = False
         self._next_event_s = float("inf")
         self._stopped = False
@@ -201,7 +203,7 @@ class Proposals:
     def _admit(self, waiter: _Waiter) -> None:
         if len(waiter.payload) > limits.ENTRY_BYTES_MAX:
             raise ValueError(f"a command of {len(waiter.payload)} bytes; the edge must refuse it")
-        if self._pending_bytes + waiter.size_bytes > limits.PENDING_PROPOSAL_BYTES_MAX:
+        if self._pending_bytes + waiter.size_bytes > self._pending_bytes_max:
             raise Overloaded("pending proposals of this member")
         self._pending_bytes += waiter.size_bytes
 

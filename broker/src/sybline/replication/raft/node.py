@@ -80,6 +80,7 @@ class RaftNode(RaftCore):
         work_s: Callable[[], float] | None = None,
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
+        window_bytes: int = limits.WINDOW_BYTES_MAX,
     ) -> None:
         """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
 
@@ -88,6 +89,7 @@ class RaftNode(RaftCore):
         - `before_append`: Called just before the queued proposals are appended (`Engine._flush_sources`). Commands
           that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
+        - `window_bytes`: The most bytes in flight to one follower.
         """
         super().__init__(
             member=member,
@@ -103,7 +105,7 @@ class RaftNode(RaftCore):
         self.state = state
         self._listener = listener
         self._before_append = before_append
-        self.replicator = Replicator(self)
+        self.replicator = Replicator(self, window_bytes)
         self.leadership = Leadership(self, self.replicator)
         self.changes = MemberChanges(self, self.replicator, self.leadership)
         self.elections = Elections(self, self.leadership)

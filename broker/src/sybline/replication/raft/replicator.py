@@ -78,10 +78,9 @@ class Progress:
         self.large_until_s = 0.0  # a large entry may be on its way until then
         self.is_reported = False  # whether `follower_diverged` was already logged for this follower
 
-    @property
-    def has_room(self) -> bool:
+    def has_room(self, window_bytes: int) -> bool:
         """Return whether the window has room for another message in REPLICATE mode."""
-        return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < limits.WINDOW_BYTES_MAX
+        return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < window_bytes
 
     def heard_age_s(self, now_s: float) -> float:
         """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
@@ -170,8 +169,9 @@ class _Removal:
 class Replicator:
     """Sends the log to the followers. It does nothing unless this member is the leader."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftCore, window_bytes: int) -> None:
         self._core = core
+        self._window_bytes = window_bytes
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
         self._removals: dict[int, _Removal] = {}
@@ -310,7 +310,7 @@ class Replicator:
         is_due = is_round or not progress.notice_can_wait or now_s >= self.notice_due_s
         announced = commit if is_due else progress.commit_sent
         sent = False
-        while progress.next <= last and progress.has_room:
+        while progress.next <= last and progress.has_room(self._window_bytes):
             self._send_entries(peer, progress, now_s, commit=announced)
             sent = True
         if not sent and (is_round or progress.commit_sent < announced):

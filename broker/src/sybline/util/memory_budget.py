@@ -1,0 +1,90 @@
+"""Derives the sizes of a member's buffers from its memory watermark (Z-7, ADR-0019).
+
+The caches shrink in proportion below a memory limit of 1 GiB. The bytes in flight are a fixed fraction of the spare
+memory at every size, and always leave room for the largest request.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from sybline import limits
+
+IDLE_BYTES: Final = 56 * limits.MIB  # The memory of an idle member, without its mapped files.
+MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpreter and its libraries.
+# The spare memory under a limit of 1 GiB. From here on, every buffer has its full size.
+FULL_SPARE_BYTES: Final = int(1024 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
+_SPARE_BYTES_PER_HASH: Final = 64 * limits.MIB  # scrypt takes half of this.
+_UNREAD_BYTES_MIN: Final = 64 * limits.KIB  # The initial window of HTTP/2.
+
+
+def largest_request_bytes(body_bytes_max: int) -> int:
+    """Return the size of the largest request: a batch of the usual size, or one message with the largest body."""
+    return max(limits.MESSAGE_BYTES_MAX, body_bytes_max + limits.MESSAGE_OVERHEAD_BYTES)
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryBudget:
+    """The sizes of one member's buffers. Bytes in flight count each message once, however many copies it has."""
+
+    spare_bytes: int = FULL_SPARE_BYTES  # The memory between an idle member and its watermark.
+    request_bytes_max: int = limits.MESSAGE_BYTES_MAX
+
+    # --- bytes in flight ---
+    @property
+    def receiving_bytes(self) -> int:
+        """Return the bytes of unary publishes that are being read, or wait for replication."""
+        return max(self.spare_bytes // 4, 4 * self.request_bytes_max)
+
+    @property
+    def waiting_bytes(self) -> int:
+        """Return the bytes of all large publishes that wait for replication. A stream reads a frame unannounced."""
+        return max(self.spare_bytes * 3 // 4, self.receiving_bytes)
+
+    @property
+    def replicating_bytes(self) -> int:
+        """Return the bytes of large publishes being replicated. The leader has copies of those of all members."""
+        return max(self.spare_bytes // 16, self.request_bytes_max)
+
+    @property
+    def sending_bytes(self) -> int:
+        """Return the bytes of large responses that clients have not read yet."""
+        return max(self.spare_bytes // 8, 2 * self.request_bytes_max)
+
+    # --- buffers ---
+    @property
+    def pending_proposal_bytes(self) -> int:
+        """Return the bytes of all pending proposals: the large ones, and room for small ones beside them."""
+        return self._scale(limits.PENDING_PROPOSAL_BYTES_MAX, self.replicating_bytes + limits.MESSAGE_BYTES_MAX)
+
+    @property
+    def stream_bytes(self) -> int:
+        """Return the unconfirmed bytes at which a publish stream is no longer read."""
+        return self._scale(limits.FRAMES_IN_HAND_BYTES_MAX, 2 * limits.MIB)
+
+    @property
+    def unread_bytes(self) -> int:
+        """Return the bytes that a client may send on a call before the member reads it."""
+        return self._scale(limits.UNREAD_BYTES, _UNREAD_BYTES_MIN)
+
+    @property
+    def window_bytes(self) -> int:
+        """Return the bytes in flight to one follower."""
+        return self._scale(limits.WINDOW_BYTES_MAX, 2 * limits.APPEND_BYTES_MAX)
+
+    @property
+    def recent_entries_bytes(self) -> int:
+        """Return the size of the log tail that is kept in memory."""
+        return self._scale(limits.RECENT_ENTRIES_BYTES_MAX, limits.APPEND_BYTES_MAX)
+
+    @property
+    def body_cache_bytes(self) -> int:
+        """Return the size of the body cache. It holds the largest batch, which each fetch would otherwise reread."""
+        return self._scale(limits.BODY_CACHE_BYTES_MAX, limits.MESSAGE_BYTES_MAX + limits.MIB)
+
+    @property
+    def hashes_at_once(self) -> int:
+        """Return how many passwords are hashed concurrently."""
+        return min(limits.PASSWORD_HASHES_AT_ONCE, max(1, self.spare_bytes // _SPARE_BYTES_PER_HASH))
+
+    def _scale(self, full: int, least: int) -> int:
+        return min(full, max(least, full * self.spare_bytes // FULL_SPARE_BYTES))
