@@ -443,7 +443,7 @@ async def run(loaded: Loaded) -> int:
         member = MemberProcess(loaded)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
         await member.start()
-    tune_memory()
+    tune_memory(memory_budget(loaded.settings.limits).large_buffer_bytes)
     becoming_ready = asyncio.create_task(member.become_ready())
     stopping = asyncio.create_task(stop.wait())
     await asyncio.wait({becoming_ready, stopping}, return_when=asyncio.FIRST_COMPLETED)

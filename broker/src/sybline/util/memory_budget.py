@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sybline import limits
+from sybline.util.process import LARGE_BUFFER_BYTES
 
 IDLE_BYTES: Final = 56 * limits.MIB  # The memory of an idle member, without its mapped files.
 MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpreter and its libraries.
@@ -15,6 +16,7 @@ MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpre
 FULL_SPARE_BYTES: Final = int(1024 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
 _SPARE_BYTES_PER_HASH: Final = 64 * limits.MIB  # scrypt takes half of this.
 _UNREAD_BYTES_MIN: Final = 64 * limits.KIB  # The initial window of HTTP/2.
+_GRPC_SLICE_BYTES: Final = 64 * limits.KIB  # gRPC receives a large message in buffers of this size.
 
 
 def largest_request_bytes(body_bytes_max: int) -> int:
@@ -80,6 +82,11 @@ class MemoryBudget:
     def body_cache_bytes(self) -> int:
         """Return the size of the body cache. It holds the largest batch, which each fetch would otherwise reread."""
         return self._scale(limits.BODY_CACHE_BYTES_MAX, limits.MESSAGE_BYTES_MAX + limits.MIB)
+
+    @property
+    def large_buffer_bytes(self) -> int:
+        """Return the size from which a freed buffer goes back to the system. The heap would retain a whole burst."""
+        return self._scale(LARGE_BUFFER_BYTES, _GRPC_SLICE_BYTES)
 
     @property
     def hashes_at_once(self) -> int:

@@ -57,7 +57,7 @@ _GROUPS: Final = Path("/sys/fs/cgroup")
 _LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of cgroups version 2 and version 1
 
 
-def tune_memory() -> None:
+def tune_memory(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
     """Collect cycles less often, exclude existing objects from collection, and release large buffers when freed."""
     gc.collect()
     gc.freeze()
@@ -65,7 +65,7 @@ def tune_memory() -> None:
     gc.set_threshold(*GC_THRESHOLDS)
     mallopt = getattr(_C_LIBRARY, "mallopt", None)
     if mallopt is not None:
-        mallopt(_M_MMAP_THRESHOLD, LARGE_BUFFER_BYTES)
+        mallopt(_M_MMAP_THRESHOLD, large_buffer_bytes)
         mallopt(_M_TRIM_THRESHOLD, LARGE_BUFFER_BYTES)
 
 
