@@ -24,7 +24,7 @@ def tracked(*patterns: str) -> list[Path]:
 
 
 def own_modules() -> list[Path]:
-    return [p for p in tracked("*.py") if "/sybline/v1/" not in str(p)]
+    return [p for p in tracked("*.py") if "/sybline/v1/" not in str(p) and "_pb2" not in p.name]
 
 
 def test_no_init_file_shadows_the_standard_library() -> None:
