@@ -48,8 +48,10 @@ def member_page() -> str:
 
 
 def operator_page() -> str:
-    """Return the metrics of an operator that has taken a step and refused another."""
+    """Return the metrics of an operator that has taken a step and refused another, and has a cluster with backups."""
     metrics = told()
+    backup = {"lastSuccess": {"time": "2026-01-01T00:00:00Z", "bytes": 1}, "maxAgeSeconds": 1}
+    metrics.clusters.update(("shop", "backed-up"), {"backup": backup})
     metrics.steps.labels("any").inc()
     metrics.refusals.labels("any").inc()
     return metrics.render().decode()
