@@ -14,7 +14,6 @@ from sybline import limits
 from sybline.api import server
 from sybline.api.context import ApiContext, MemberHealthInfo
 from sybline.api.in_flight import InFlight
-from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.api.stored_sessions import StoredSessions
 from sybline.auth.passwords import PasswordHasher
@@ -22,6 +21,7 @@ from sybline.auth.session_store import SessionStore, StoreOptions
 from sybline.auth.throttle import LoginThrottle
 from sybline.config import check_tree
 from sybline.config.common import EffectiveSettings
+from sybline.delivery.polls import RecentPolls
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened

@@ -20,7 +20,6 @@ from starlette.types import ASGIApp
 from sybline import limits
 from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.api.in_flight import InFlight
-from sybline.api.polls import RecentPolls
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
@@ -37,6 +36,7 @@ from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.password_drift import PasswordDriftCheck
 from sybline.definitions.routes import definition_routes, describe_definitions
 from sybline.definitions.startup import ConfigurationApplier, load_definitions
+from sybline.delivery.polls import RecentPolls
 from sybline.errors import DISK_ADVICE, REMOVED, FailStop
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer

@@ -7,7 +7,7 @@ import pytest
 from sybline import limits
 from sybline.api.convert import MessageIds
 from sybline.api.legacy import fetch as fetching
-from sybline.api.polls import is_yes, poll_note, poll_query_note
+from sybline.delivery.polls import is_yes, poll_note, poll_query_note
 from sybline.errors import NoLeader
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (

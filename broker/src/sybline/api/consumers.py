@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from sybline.api.call import Call
-from sybline.api.consumer_reports import REPORT_INTERVAL_S, ConsumerInfo, query_note, read_response, report_notes
 from sybline.api.context import ApiContext
+from sybline.delivery.consumer_reports import REPORT_INTERVAL_S, ConsumerInfo, query_note, read_response, report_notes
 from sybline.errors import SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller

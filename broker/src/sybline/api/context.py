@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Protocol
 
 from sybline import limits
 from sybline.api.in_flight import InFlight
-from sybline.api.polls import RecentPolls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
+from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
 from sybline.state_machine.machine import StateMachine

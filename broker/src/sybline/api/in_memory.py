@@ -4,10 +4,10 @@ from typing import Final
 
 from sybline import limits
 from sybline.api.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
-from sybline.api.polls import RecentPolls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
+from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import DEFAULTS, QueueOptions
 from sybline.replication.lone_log import LoneLog
 

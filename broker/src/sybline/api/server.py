@@ -59,6 +59,7 @@ OPTIONS: Final = (
     ("grpc.server.max_pending_requests_hard_limit", limits.CALLS_AT_ONCE_MAX),
     # gRPC also cancels a call that has not started after this time. The call's deadline must expire first.
     ("grpc.server_max_unrequested_time_in_server", int(limits.CONNECTION_GRACE_S)),
+    ("grpc.enable_channelz", 0),  # Nothing reads its counters.
     ("grpc.so_reuseport", 0),  # A port in use must be an error, not a second listener.
     ("grpc.keepalive_time_ms", 60_000),  # Detects clients that vanished without closing their connection.
     ("grpc.keepalive_timeout_ms", 20_000),

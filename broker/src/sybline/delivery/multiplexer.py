@@ -34,9 +34,10 @@ from sybline.state_machine.replies import AnyReply
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
 _PUBLISH_OVERHEAD_BYTES: Final = 128
-# The member is busy while its consumers submit this many commands in each period.
-_BUSY_COMMANDS: Final = 30
-_BUSY_PERIOD_S: Final = 0.1
+# The member is busy while it has this many consumers, and they submit this many commands in each period.
+_BUSY_CONSUMERS: Final = 5
+_BUSY_COMMANDS: Final = 50
+_BUSY_PERIOD_S: Final = 0.5
 
 
 class Multiplexer:
@@ -97,7 +98,7 @@ class Multiplexer:
         self._submitted += 1
         if self._submitted == _BUSY_COMMANDS:
             now_s = self._clock.monotonic_s()
-            if 0 < now_s - self._counted_since_s < _BUSY_PERIOD_S:
+            if 0 < now_s - self._counted_since_s < _BUSY_PERIOD_S and self.scheduler.consumers >= _BUSY_CONSUMERS:
                 self._busy_until_s = now_s + _BUSY_PERIOD_S
             self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()

@@ -76,6 +76,7 @@ class LeaseScheduler:
         self._request_flush = request_flush
         self._submit = submit
         self.process = new_consumer()[: CONSUMER_BYTES // 2]  # Identifies this member process in the log.
+        self.consumers = 0  # The open consumers of all queues.
         self._demands: dict[str, _Demand] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
         self._due: dict[str, int] = {}
@@ -95,6 +96,7 @@ class LeaseScheduler:
         """Count a consumer that opens (1) or closes (-1)."""
         demand = self._demand_for(queue)
         demand.consumers += change
+        self.consumers += change
         self._drop_if_idle(demand)
 
     def offer(self, queue: str, taker: Taker) -> None:

@@ -17,11 +17,11 @@ from sybline.api.error_mapping import forbidden, queue_not_found, rejection_erro
 from sybline.api.gate import Gate
 from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.legacy.slow_readers import LargeResponses
-from sybline.api.polls import PollReports, poll_note
 from sybline.api.validation import check_fetch, read_flag, read_wait_ms
 from sybline.api.waiters import LongCalls
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import unwrap
+from sybline.delivery.polls import PollReports, poll_note
 from sybline.errors import NotApplied, SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange

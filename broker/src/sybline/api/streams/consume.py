@@ -33,7 +33,7 @@ from sybline.v1 import streams_pb2 as pb
 
 DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
-ANSWER_DELAY_S: Final = 0.1  # A busy member holds a confirm of acks this long, to send it with a delivery.
+ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 
@@ -95,7 +95,7 @@ class ConsumeStream:
         is_broken = False
         try:
             self._directory.stream_opened(self._call, first.queue, consumer.holder.consumer, lambda: self._prefetch)
-            await self._deliver()
+            await asyncio.create_task(self._deliver())  # Each wakeup would otherwise resume the whole call stack.
             reading.result()
             if consumer.unacked and not consumer.is_draining:
                 await self._check_connection()

@@ -110,7 +110,7 @@ class PublishStream:
         reading.add_done_callback(note_outcome)
         reading.add_done_callback(lambda _: self.end())
         try:
-            await self._confirm()
+            await asyncio.create_task(self._confirm())  # Each wakeup would otherwise resume the whole call stack.
             if reading.done():
                 reading.result()
         finally:

@@ -9,9 +9,9 @@ from collections import OrderedDict
 from typing import Final
 
 from sybline import limits
-from sybline.api.consumer_reports import ReportedConsumers
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.clock import Clock
+from sybline.delivery.consumer_reports import ReportedConsumers
 
 _POLLED: Final = b"P"
 _ASKED: Final = b"A"

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.api.polls import PollReports, RecentPolls, is_yes, poll_note, poll_query_note
+from sybline.delivery.polls import PollReports, RecentPolls, is_yes, poll_note, poll_query_note
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
