@@ -21,7 +21,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from charts.generate import MANIFEST, SOURCE
+import yaml
+
+from charts.generate import MANIFEST
+from sybline_operator.resource.definitions import read_crds
 from tests.e2e.api_server import define_clusters
 from tests.e2e.audit import AuditTrail, account
 from tests.e2e.chosen import use_or_exit
@@ -181,13 +184,16 @@ def _make_room(operator: Kube) -> None:
         if LABEL not in labels:
             raise SystemExit(f"e2e: namespace {operator.namespace} belongs to another user")
         _uninstall(operator)
-    if exists("crd", CRD):  # from other tests; so that it belongs to Helm, in the version of this tree
-        mine = ["--server-side", "--field-manager=helm", "--force-conflicts"]
-        run(["kubectl", "apply", *mine, "-f", str(SOURCE)])
-        run(["kubectl", "label", "crd", CRD, "app.kubernetes.io/managed-by=Helm", "--overwrite"])
+    for crd in read_crds():
+        crd_name = yaml.safe_load(crd)["metadata"]["name"]
+        if not exists("crd", crd_name):
+            continue
+        # Other tests have left it. Helm must own it, in the version of this tree.
+        run(["kubectl", "apply", "--server-side", "--field-manager=helm", "--force-conflicts", "-f", "-"], text=crd)
+        run(["kubectl", "label", "crd", crd_name, "app.kubernetes.io/managed-by=Helm", "--overwrite"])
         for key, value in (("name", RELEASE), ("namespace", operator.namespace)):
             owner = f"meta.helm.sh/release-{key}={value}"
-            run(["kubectl", "annotate", "crd", CRD, owner, "--overwrite"])
+            run(["kubectl", "annotate", "crd", crd_name, owner, "--overwrite"])
     # Helm would create it, but without the label that marks namespaces of tests.
     create_namespace(operator)
 
