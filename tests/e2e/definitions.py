@@ -25,7 +25,7 @@ def is_defined(name: str) -> bool:
     return bool(run(["kubectl", "get", "crd", name, "--ignore-not-found", "-o", "name"]))
 
 
-def foreign_definition(module: str, file: str, name: str, kind: str) -> str:
+def foreign_definition(module: str, file: str, name: str, kind: str, api_version: str = "v1") -> str:
     """Return the definition `name` from a file of a Go module. Without Go or a network, return one without a schema."""
     try:
         found = json.loads(run(["go", "mod", "download", "-json", module], deadline_s=DOWNLOAD_S))
@@ -34,7 +34,7 @@ def foreign_definition(module: str, file: str, name: str, kind: str) -> str:
         print(f"e2e: the fields of a {kind} are not validated: {error}", file=sys.stderr)
     plural, _, group = name.partition(".")
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    version = {"name": "v1", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    version = {"name": api_version, "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
     names = {"plural": plural, "singular": kind.lower(), "kind": kind}
     spec = {"group": group, "scope": "Namespaced", "names": names, "versions": [version]}
     header = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}

@@ -10,7 +10,7 @@ from charts import generate
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
-from tests.e2e import prometheus_operator
+from tests.e2e import definitions, prometheus_operator
 from tests.e2e.api_server import cluster
 from tests.e2e.kube import Failed, Json, run
 from tests.operator.forbidden import FORBIDDEN, Forbidden
@@ -19,13 +19,17 @@ from tests.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render
 pytestmark = pytest.mark.kubernetes
 IMAGE = "registry.invalid/sybline:none"
 DRY = ["--server-side", "--force-conflicts", "--dry-run=server", "--validate=strict"]
+KEDA_MODULE = "github.com/kedacore/keda/v2@v2.20.2"
 MONITORS = "monitoring.coreos.com/v1"
 
 
 @pytest.fixture(scope="module", autouse=True)
-def monitors() -> None:
-    """The resource definitions of the Prometheus operator."""
+def foreign_kinds() -> None:
+    """The resource definitions of the Prometheus operator and of KEDA."""
     prometheus_operator.define()
+    name, file = "scaledobjects.keda.sh", "config/crd/bases/keda.sh_scaledobjects.yaml"
+    if not definitions.is_defined(name):
+        definitions.define(definitions.foreign_definition(KEDA_MODULE, file, name, "ScaledObject", "v1alpha1"), name)
 
 
 def dry_run(objects: list[Json], namespace: str) -> None:

@@ -3,11 +3,11 @@
 import base64
 
 from sybline_operator.cluster.broker_admin import Credentials
-from sybline_operator.cluster.observe import _credentials
+from sybline_operator.cluster.observe import read_credentials
 
 
 def test_line_breaks_in_the_secret_are_no_part_of_name_and_password() -> None:
     data = {
         key: base64.b64encode(text).decode() for key, text in {"username": b"shop\n", "password": b"s3cret\n"}.items()
     }
-    assert _credentials({"data": data}) == Credentials("shop", "s3cret")
+    assert read_credentials({"data": data}) == Credentials("shop", "s3cret")
