@@ -30,6 +30,8 @@ class Kube(ApiStub):
         path = url.path.removesuffix("/status")
         if method == "GET" and "labelSelector" in url.query:
             found = [each for name, each in self.objects.items() if name.startswith(f"{path}/")]
+            if "FailedCreate" in url.query:  # the only field selector that matters here
+                found = [each for each in found if each.get("reason") == "FailedCreate"]
             return 200, {"items": found}
         if method == "PATCH" and path not in self.objects:
             return self.instead(method, path) or (201, self._store(path, body))

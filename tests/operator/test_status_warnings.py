@@ -99,7 +99,12 @@ def test_a_rejected_pod_is_explained_by_the_event_of_the_stateful_set(kube: Kube
     settle(kube)
     kube.objects[WORKLOAD]["status"] = {"observedGeneration": kube.objects[WORKLOAD]["metadata"]["generation"]}
     message = "create Pod orders-0 in StatefulSet orders failed error: exceeded quota: few"
-    kube.objects[f"{ROOT}/events/a"] = {"metadata": {"name": "a"}, "lastTimestamp": "2027", "message": message}
+    kube.objects[f"{ROOT}/events/a"] = {
+        "metadata": {"name": "a"},
+        "lastTimestamp": "2027",
+        "reason": "FailedCreate",
+        "message": message,
+    }
     assert reconcile_once(kube)["Degraded"]["message"].endswith("refuses to create the pod: exceeded quota: few")
 
 

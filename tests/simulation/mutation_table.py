@@ -15,14 +15,13 @@ from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Paged
 from sybline.state_machine.queues import publishing
-from sybline.storage import files
+from sybline.storage import files, snapshot
 from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.checkpoints.page_files import PageFileWriter
 from sybline.storage.journal import Journal
 from sybline.storage.log.segment_writer import SegmentWriter
 from sybline.storage.log.segmented_log import SegmentedLog
-from sybline.storage.snapshot import Installation
 from sybline.storage.vote import VoteFile
 from tests.simulation.mutation import Edit, Mutation, off
 
@@ -126,7 +125,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation("a replaced file is synced before it gets its name", off(files, "replace_file", "file.sync()")),
     Mutation(
         "a received image is synced before it counts",
-        off(Installation, "_verify", "file.sync()"),
+        off(snapshot, "verify_received", "file.sync()"),
         ("snapshots", "everything"),
     ),
     # --- the log (rules 1, 2 and 4)

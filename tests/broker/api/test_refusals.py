@@ -87,6 +87,20 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     Reason.ROLE_BUILT_IN: ("r", (), "FAILED_PRECONDITION", "role 'r' is built in"),
     Reason.LIMIT: ("queues", (10_000,), "RESOURCE_EXHAUSTED", "number of queues has reached the limit of 10000"),
     Reason.REPLY_FORGOTTEN: ("", (), "UNKNOWN", "the outcome of the call is unknown"),
+    Reason.OTHER_OWNER: ("q", ("shop/orders",), "FAILED_PRECONDITION", "'q' belongs to 'shop/orders'"),
+    Reason.IS_DEAD_LETTER: (
+        "q-dlq",
+        ("q",),
+        "FAILED_PRECONDITION",
+        "'q-dlq' is the dead-letter queue of 'q', and has its owner",
+    ),
+    Reason.QUEUE_NOT_EMPTY: ("q", (3,), "FAILED_PRECONDITION", "queue 'q' and its dead-letter queue hold 3 messages"),
+    Reason.USER_PROTECTED: (
+        "ann",
+        (),
+        "FAILED_PRECONDITION",
+        "user 'ann' cannot be managed: a controller manages neither itself nor a user with ROOT",
+    ),
     Reason.INTERNAL: ("KeyError", (), "INTERNAL", "internal error while applying the command: KeyError"),
 }
 

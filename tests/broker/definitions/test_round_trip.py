@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from sybline.api.errors import CallError
 from sybline.auth.tokens import hash_token, new_consumer
-from sybline.cli.output import CommandResult, _format
+from sybline.cli.output import CommandResult, format_result
 from sybline.definitions.file import parse_text
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
@@ -146,7 +146,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
 
 async def export(api: Api, output: str) -> Definitions:
     content = (await fetch_definitions(log_in(api, "mover").call, password_hashes=True)).as_content()
-    return parse_text("export", _format(CommandResult(content, ""), output).encode(), bytes)
+    return parse_text("export", format_result(CommandResult(content, ""), output).encode(), bytes)
 
 
 async def move(steps: list[Step], output: str) -> None:

@@ -93,7 +93,7 @@ async def test_what_is_ready_in_one_turn_is_one_write_and_one_message(tmp_path: 
 
 
 class Leaser:
-    """A companion that leases published messages, and notes the length of the log at that moment."""
+    """A command source that leases published messages, and notes the length of the log at that moment."""
 
     def __init__(self, member: Member, caller: Caller) -> None:
         self._member = member
@@ -104,14 +104,14 @@ class Leaser:
     def proposed(self, command: AnyCommand) -> None:
         self._published += isinstance(command, Enqueue)
 
-    def leaving(self, add: Add) -> None:
+    def flush(self, add: Add) -> None:
         if self._published:
             checkout = Checkout(self._caller, "q", self._published, limits.MESSAGE_BYTES_MAX, 60_000)
             self._published = 0
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
 
-async def test_a_companion_adds_its_command_before_the_other_one_is_stored(tmp_path: Path) -> None:
+async def test_a_source_adds_its_command_before_the_other_one_is_stored(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -119,13 +119,13 @@ async def test_a_companion_adds_its_command_before_the_other_one_is_stored(tmp_p
         await group.equal_states()
         for member, publisher in ((follower, follower), (leader, leader), (leader, follower)):
             leaser = Leaser(member, root.caller)
-            engine_of(member).piggyback_sources[:] = [leaser]
+            engine_of(member).command_sources[:] = [leaser]
             index = await root.publish(publisher)
             ((last_index, lease),) = leaser.leases
             reply = await lease
             assert positions_of(reply) == [index * limits.BATCH_MESSAGES_MAX]
             assert last_index < index
-            engine_of(member).piggyback_sources.clear()
+            engine_of(member).command_sources.clear()
             await root.settle_all(member)  # version 1 would lease it again
 
 

@@ -3,6 +3,7 @@
 import random
 from unittest import mock
 
+from sybline import limits
 from sybline.replication.raft.checkpointing import RETRY_S, CheckpointDistance, Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.replicator import Replicator
@@ -65,7 +66,7 @@ class Member:
             rng=random.Random(1),
             timing=Timing(),
         )
-        followers = FollowersThatLag(self._core)
+        followers = FollowersThatLag(self._core, limits.WINDOW_BYTES_MAX)
         followers.lags = lags
         state = ConsumedState(state_bytes)
         self.checkpointing = Checkpointing(
