@@ -234,7 +234,7 @@ def stop_and_heal(life: Life, bad: Json, good: Json, trouble: str) -> None:
 def bad_image(life: Life) -> None:
     """Roll out an image that does not exist."""
     missing = "registry.invalid/sybline:none"
-    stop_and_heal(life, {"image": missing}, {"image": life.image}, "nowhere")
+    stop_and_heal(life, {"image": missing}, {"image": life.image}, missing)
 
 
 def bad_configuration(life: Life) -> None:
