@@ -183,6 +183,15 @@ def test_one_command_renews_the_leases_of_one_process_between_two_ids(replicas: 
     assert replicas.stats("q").leased == 0
 
 
+def test_renewed_leases_need_no_tick(replicas: Replicas) -> None:
+    stream = stream_of(replicas.root, "one")
+    replicas.publish("q")
+    replicas.apply(first_lease(stream, replicas.root))
+    for _ in range(3):
+        assert replicas.tick(LEASE_MS - 1) == 0
+        replicas.apply(RenewAll(PROCESS, stream.consumer, stream.consumer, LEASE_MS))
+
+
 @pytest.mark.parametrize(("version", "evicted"), [(2, 1), (3, 2)])
 @pytest.mark.slow
 def test_a_login_at_the_limit_evicts_a_hundredth_of_the_sessions(

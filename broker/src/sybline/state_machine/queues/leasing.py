@@ -180,7 +180,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
     renewed = [
-        (queue, holding)
+        (queue, session.consumer, holding)
         for session, queue, holding in holdings_of_process(state, command.process)
         if command.first <= session.consumer <= command.last and session.live_until_ms > state.now_ms
     ]
@@ -188,8 +188,9 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        for queue, holding in renewed:
+        for queue, consumer, holding in renewed:
             _renew(state, queue, holding, command.lease_ms)
+            _reschedule(state, queue, consumer, holding)  # Otherwise ticks would check each consumer at its own time.
         return Done()
 
     return change
