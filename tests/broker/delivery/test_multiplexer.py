@@ -126,9 +126,9 @@ async def test_before_state_version_3_every_command_has_its_own_entry_and_consum
 async def test_a_lease_that_finds_nothing_is_not_repeated() -> None:
     scene = Scene()
     worker = await scene.consume(1)
-    stranger = Caller("root", b"no session")
+    logged_out = Caller("root", b"no session")
     outcome = asyncio.get_running_loop().create_future()
-    scene.multiplexers[0].publish(batch(stranger, ("q", b"x")), outcome.set_result)
+    scene.multiplexers[0].publish(batch(logged_out, ("q", b"x")), outcome.set_result)
     assert await outcome == Rejected(Reason.UNAUTHENTICATED)
     await scene.publish("r")
     await scene.publish("r")
