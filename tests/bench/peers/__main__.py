@@ -195,6 +195,8 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
 def main() -> int:
     """Parse, run, remove the data, and return the exit status."""
     arguments, plan = _parse()
+    # uvloop forks to start a client, and gRPC's fork handler can deadlock while channels are open.
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell ignores it for commands in the background
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # a time limit ends it like Ctrl-C
     directory = Path(tempfile.mkdtemp(prefix="sybline-bench-"))
