@@ -42,6 +42,21 @@ HEADERS_MAX: Final = 100  # The most headers of a message.
 HEADER_NAME_BYTES_MAX: Final = 255  # The longest header name.
 HEADERS_BYTES_MAX: Final = 64 * KIB  # The largest encoded size of a message's headers.
 HEADER_SETS_MAX: Final = 10_000  # The most distinct header sets in a frame. Validating one takes about 2 us.
+MARKED_ROWS_MAX: Final = 1_000  # The most rows of a frame that has delays, TTLs, priorities or groups.
+
+# --- Delivery features ---
+DELAY_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest delay of a publish (F-1).
+TTL_MS_MAX: Final = 10 * 365 * 24 * 3_600 * 1000  # The longest TTL of a message or a queue.
+TTL_MS_MIN: Final = 50  # A shorter TTL counts as this one, because a lease may need a commit (F-3).
+PRIORITY_MAX: Final = 255  # The highest priority of a message.
+QUEUE_PRIORITY_MAX: Final = 31  # The largest `max_priority` of a queue (F-6).
+GROUP_BYTES_MAX: Final = 255  # The longest name of an ordering group.
+DEATHS_MAX: Final = 32  # The most entries in the history of a dead letter (D-9).
+SUBSCRIPTION_BYTES_MAX: Final = 64  # The longest name of a subscription.
+SUBSCRIPTION_MS: Final = 15_000  # The subscriptions of a member end this long after its last renewal (T-9).
+SUBSCRIPTION_LINGER_MS: Final = 10_000  # A named subscription waits this long for its client to reconnect (T-9).
+UNCLAIMED_QUEUE_MS: Final = 60_000  # An exclusive queue is deleted unless a consumer subscribes in this time (F-11).
+REPLY_QUEUE_PREFIX: Final = "sybline.reply."  # Exclusive queues with this prefix need no permission by name (F-12).
 
 # --- Names (Z-2, wire §8) ---
 QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name or routing key.

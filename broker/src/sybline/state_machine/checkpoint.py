@@ -12,6 +12,7 @@ import msgspec
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
+from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader
@@ -54,7 +55,15 @@ class Root(Stored, frozen=True):
     outside: bytes = b""
     settings: bytes = b""
     ownership: bytes = b""
-    fields_since: ClassVar = {"version": 2, "producers": 2, "outside": 2, "settings": 2, "ownership": 3}
+    calendar: bytes = b""
+    fields_since: ClassVar = {
+        "version": 2,
+        "producers": 2,
+        "outside": 2,
+        "settings": 2,
+        "ownership": 3,
+        "calendar": 3,
+    }
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -84,6 +93,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
         outside=state.outside.capture(capture),
         settings=state.settings.encode(),
         ownership=state.ownership.capture(capture),
+        calendar=state.calendar.encode(),
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -143,6 +153,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.outside.load(root.outside, reader)
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
+    state.calendar = Calendar.decode(root.calendar)
     _join_owners(state, owners)
     _compute(state)
     return state
@@ -186,4 +197,4 @@ def dump(state: State) -> bytes:
 
 def _dump_later_parts(state: State) -> tuple[object, ...]:
     second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
-    return second if state.version < 3 else (*second, state.ownership.dump())
+    return second if state.version < 3 else (*second, state.ownership.dump(), state.calendar.encode())

@@ -1,8 +1,8 @@
-"""The commands that change cluster-wide state: the cluster settings and the state version."""
+"""The commands that change cluster-wide state: the cluster settings, the clock and the state version."""
 
 from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseVersion
+from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseVersion, SetClock
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.replies import AnyReply, Done
@@ -20,6 +20,18 @@ def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -
     if rejected is not None:
         return rejected
     return _replace(state, state.settings.choose(command.values, command.reset))
+
+
+def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
+    """Decide a correction of the wall clock. A step back postpones what is pending, and undoes nothing (L-10)."""
+    if command.offset_ms == state.calendar.offset_ms:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        state.calendar.correct(state.now_ms, command.offset_ms)
+        return Done()
+
+    return change
 
 
 def _replace(state: State, settings: CommonSettings) -> Decision:

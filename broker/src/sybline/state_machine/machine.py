@@ -81,6 +81,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.RenewSession: login.decide_renew_session,
     commands.ResetAccess: restore.decide_reset_access,
     commands.RaiseVersion: cluster.decide_raise_version,
+    commands.SetClock: cluster.decide_set_clock,
     commands.AdoptSettings: cluster.decide_adopt_settings,
     commands.ChooseSettings: cluster.decide_choose_settings,
 }

@@ -13,6 +13,7 @@ from sybline.state_machine.accounts import listing
 from sybline.state_machine.accounts.accounts import User
 from sybline.state_machine.accounts.listing import Denial, ListedRole, ListedSession, ListedUser
 from sybline.state_machine.actions import Action
+from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.queues import dead_letters, leasing, live_bodies, peeking, publishing
@@ -85,6 +86,11 @@ class StateReads:
     def now_ms(self) -> int:
         """Return the log time of the last applied entry."""
         return self._state.now_ms
+
+    @property
+    def calendar(self) -> Calendar:
+        """Return the conversions from log time to wall time. Only the state machine may correct it."""
+        return self._state.calendar
 
     @property
     def applied_index(self) -> int:

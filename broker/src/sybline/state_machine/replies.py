@@ -55,6 +55,14 @@ class Reason(StrEnum):
     IS_DEAD_LETTER = "is_dead_letter"  # (queue; values: the queue whose dead letters it has)
     QUEUE_NOT_EMPTY = "queue_not_empty"  # (queue; values: messages, dead letters included)
     USER_PROTECTED = "user_protected"  # (user)
+    # delivery features, from state version 3 on
+    EXCHANGE_NOT_FOUND = "exchange_not_found"  # (exchange)
+    UNROUTABLE = "unroutable"  # (exchange; values: routing key) no binding matches
+    SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`
+    DELAY_TOO_LONG = "delay_too_long"  # (values: the delay that `deliver_at_ms` means, the limit)
+    OPTION_FIXED = "option_fixed"  # (queue; values: field of the policy) it cannot change after creation
+    QUEUE_LOCKED = "queue_locked"  # (queue) it is exclusive to another consumer
+    FETCH_NOT_ALLOWED = "fetch_not_allowed"  # (queue; values: field of the policy) it serves only subscriptions
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)
@@ -89,7 +97,7 @@ class Enqueued(Reply, frozen=True, tag=2):
 
 
 class KeyRejected(Stored, frozen=True):
-    """Why messages of one routing key of a frame were not stored."""
+    """Why messages of one routing key of a frame were not stored. A key may also have one per queue that SKIPPED."""
 
     key_number: int  # index into `Enqueue.routing_keys`
     refused: Rejected

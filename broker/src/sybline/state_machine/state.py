@@ -11,6 +11,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
+from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
@@ -102,6 +103,7 @@ class State:
 
     __slots__ = (
         "accounts",
+        "calendar",
         "delays",
         "deleted_messages",
         "dues",
@@ -131,6 +133,7 @@ class State:
         self.index = 0  # of the entry being applied, or applied last
         self.now_ms = 0  # log time, never goes back
         self.version = versions.FIRST  # The state version, which never decreases.
+        self.calendar = Calendar()
         self.settings = CommonSettings()
         self.accounts = Accounts()
         self.sessions = Sessions()
@@ -153,6 +156,11 @@ class State:
         self.dues = Dues()
         self.delays = Delays()
         self.unparking: dict[int, Queue] = {}  # owners whose parked messages a tick may move
+
+    @property
+    def timer_ms(self) -> int:
+        """Return the time that delays, backoff and TTLs use; see `calendar.py`."""
+        return self.now_ms + self.calendar.timer_offset_ms
 
     def add_queue(self, name: str, config: QueueConfig, *, dead_letter_of: str) -> Queue:
         """Create a queue whose name is free."""

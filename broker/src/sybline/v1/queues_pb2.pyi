@@ -22,6 +22,8 @@ class MessageState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MESSAGE_STATE_LEASED: _ClassVar[MessageState]
     MESSAGE_STATE_DELAYED: _ClassVar[MessageState]
     MESSAGE_STATE_WAITING: _ClassVar[MessageState]
+    MESSAGE_STATE_SCHEDULED: _ClassVar[MessageState]
+    MESSAGE_STATE_BLOCKED: _ClassVar[MessageState]
 CONSUMER_KIND_UNSPECIFIED: ConsumerKind
 CONSUMER_KIND_STREAM: ConsumerKind
 CONSUMER_KIND_POLLING: ConsumerKind
@@ -30,6 +32,8 @@ MESSAGE_STATE_READY: MessageState
 MESSAGE_STATE_LEASED: MessageState
 MESSAGE_STATE_DELAYED: MessageState
 MESSAGE_STATE_WAITING: MessageState
+MESSAGE_STATE_SCHEDULED: MessageState
+MESSAGE_STATE_BLOCKED: MessageState
 
 class Queue(_message.Message):
     __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner")
@@ -104,7 +108,7 @@ class QueueAccess(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[str]] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueCounts(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago")
+    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -114,6 +118,8 @@ class QueueCounts(_message.Message):
     OLDEST_MS_FIELD_NUMBER: _ClassVar[int]
     OLDEST_UNACKED_MS_FIELD_NUMBER: _ClassVar[int]
     LAST_REJECTED_MS_AGO_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULED_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -123,7 +129,9 @@ class QueueCounts(_message.Message):
     oldest_ms: int
     oldest_unacked_ms: int
     last_rejected_ms_ago: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ...) -> None: ...
+    scheduled: int
+    blocked: int
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
     __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused")
@@ -357,7 +365,7 @@ class PeekMessagesResponse(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[StoredMessage, _Mapping]]] = ..., next: _Optional[int] = ...) -> None: ...
 
 class StoredMessage(_message.Message):
-    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset")
+    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset", "destination", "priority", "group", "ready_at_ms", "expires_at_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -368,6 +376,11 @@ class StoredMessage(_message.Message):
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     BODY_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    READY_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     id: int
     state: MessageState
     body: bytes
@@ -378,7 +391,12 @@ class StoredMessage(_message.Message):
     dead_letter: _streams_pb2.DeadLetter
     session: str
     body_offset: int
-    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ...) -> None: ...
+    destination: _streams_pb2.Destination
+    priority: int
+    group: str
+    ready_at_ms: int
+    expires_at_ms: int
+    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ..., destination: _Optional[_Union[_streams_pb2.Destination, _Mapping]] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., ready_at_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
 
 class RedriveMessagesRequest(_message.Message):
     __slots__ = ("name", "ids", "count", "target", "reason")

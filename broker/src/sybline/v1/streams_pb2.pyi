@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class PublishRequest(_message.Message):
-    __slots__ = ("producer", "sequence", "routing_keys", "key_numbers", "counts", "sizes", "bodies", "headers", "header_numbers")
+    __slots__ = ("producer", "sequence", "routing_keys", "key_numbers", "counts", "sizes", "bodies", "headers", "header_numbers", "destinations", "delays_ms", "deliver_at_ms", "ttls_ms", "priorities", "groups")
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,12 @@ class PublishRequest(_message.Message):
     BODIES_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     HEADER_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    DESTINATIONS_FIELD_NUMBER: _ClassVar[int]
+    DELAYS_MS_FIELD_NUMBER: _ClassVar[int]
+    DELIVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    TTLS_MS_FIELD_NUMBER: _ClassVar[int]
+    PRIORITIES_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
     producer: bytes
     sequence: int
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
@@ -26,7 +32,21 @@ class PublishRequest(_message.Message):
     bodies: bytes
     headers: _containers.RepeatedCompositeFieldContainer[Headers]
     header_numbers: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, producer: _Optional[bytes] = ..., sequence: _Optional[int] = ..., routing_keys: _Optional[_Iterable[str]] = ..., key_numbers: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+    destinations: _containers.RepeatedCompositeFieldContainer[Destination]
+    delays_ms: _containers.RepeatedScalarFieldContainer[int]
+    deliver_at_ms: _containers.RepeatedScalarFieldContainer[int]
+    ttls_ms: _containers.RepeatedScalarFieldContainer[int]
+    priorities: _containers.RepeatedScalarFieldContainer[int]
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, producer: _Optional[bytes] = ..., sequence: _Optional[int] = ..., routing_keys: _Optional[_Iterable[str]] = ..., key_numbers: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., delays_ms: _Optional[_Iterable[int]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., ttls_ms: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Destination(_message.Message):
+    __slots__ = ("exchange", "routing_key")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ...) -> None: ...
 
 class Headers(_message.Message):
     __slots__ = ("texts", "data")
@@ -51,12 +71,24 @@ class Headers(_message.Message):
     def __init__(self, texts: _Optional[_Mapping[str, str]] = ..., data: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
 
 class PublishResponse(_message.Message):
-    __slots__ = ("confirmed", "refusals")
+    __slots__ = ("confirmed", "refusals", "skips")
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     REFUSALS_FIELD_NUMBER: _ClassVar[int]
+    SKIPS_FIELD_NUMBER: _ClassVar[int]
     confirmed: int
     refusals: _containers.RepeatedCompositeFieldContainer[PublishRefusal]
-    def __init__(self, confirmed: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[PublishRefusal, _Mapping]]] = ...) -> None: ...
+    skips: _containers.RepeatedCompositeFieldContainer[PublishSkip]
+    def __init__(self, confirmed: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[PublishRefusal, _Mapping]]] = ..., skips: _Optional[_Iterable[_Union[PublishSkip, _Mapping]]] = ...) -> None: ...
+
+class PublishSkip(_message.Message):
+    __slots__ = ("sequence", "count", "queue")
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    count: int
+    queue: str
+    def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class PublishRefusal(_message.Message):
     __slots__ = ("sequence", "count", "code", "reason", "text", "retry_after_ms")
@@ -75,7 +107,7 @@ class PublishRefusal(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer")
+    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -85,6 +117,7 @@ class ConsumeRequest(_message.Message):
     CREDIT_BYTES_FIELD_NUMBER: _ClassVar[int]
     KEEPALIVE_FIELD_NUMBER: _ClassVar[int]
     AWAITS_ANSWER_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     queue: str
     credit: int
     done: MessageRanges
@@ -94,7 +127,8 @@ class ConsumeRequest(_message.Message):
     credit_bytes: int
     keepalive: bool
     awaits_answer: bool
-    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ...) -> None: ...
+    subscription: str
+    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ...) -> None: ...
 
 class MessageRanges(_message.Message):
     __slots__ = ("ids", "counts")
@@ -105,7 +139,7 @@ class MessageRanges(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ConsumeResponse(_message.Message):
-    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers")
+    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups")
     IDS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
@@ -120,6 +154,10 @@ class ConsumeResponse(_message.Message):
     HEADER_NUMBERS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    DESTINATIONS_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    PRIORITIES_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
     sizes: _containers.RepeatedScalarFieldContainer[int]
@@ -134,18 +172,36 @@ class ConsumeResponse(_message.Message):
     header_numbers: _containers.RepeatedScalarFieldContainer[int]
     dead_letters: _containers.RepeatedCompositeFieldContainer[DeadLetter]
     dead_letter_numbers: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+    destinations: _containers.RepeatedCompositeFieldContainer[Destination]
+    destination_numbers: _containers.RepeatedScalarFieldContainer[int]
+    priorities: _containers.RepeatedScalarFieldContainer[int]
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
-    __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms")
+    __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     FIRST_FAILED_MS_FIELD_NUMBER: _ClassVar[int]
     LAST_FAILED_MS_FIELD_NUMBER: _ClassVar[int]
+    DEATHS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     reason: str
     failures: int
     first_failed_ms: int
     last_failed_ms: int
-    def __init__(self, queue: _Optional[str] = ..., reason: _Optional[str] = ..., failures: _Optional[int] = ..., first_failed_ms: _Optional[int] = ..., last_failed_ms: _Optional[int] = ...) -> None: ...
+    deaths: _containers.RepeatedCompositeFieldContainer[Death]
+    def __init__(self, queue: _Optional[str] = ..., reason: _Optional[str] = ..., failures: _Optional[int] = ..., first_failed_ms: _Optional[int] = ..., last_failed_ms: _Optional[int] = ..., deaths: _Optional[_Iterable[_Union[Death, _Mapping]]] = ...) -> None: ...
+
+class Death(_message.Message):
+    __slots__ = ("queue", "reason", "count", "at_ms")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    reason: str
+    count: int
+    at_ms: int
+    def __init__(self, queue: _Optional[str] = ..., reason: _Optional[str] = ..., count: _Optional[int] = ..., at_ms: _Optional[int] = ...) -> None: ...

@@ -1,0 +1,67 @@
+"""The wall clock of the state: log time plus an offset, which the leader corrects with `SetClock` (L-10).
+
+Log time loses the time that passes while no member runs, and idle time before a restart. That suits leases and
+sessions, which a wrong wall clock must not end. Delays, backoff and TTLs use timer time, which follows the corrections.
+"""
+
+from bisect import bisect_right
+from operator import itemgetter
+from typing import Final
+
+from msgspec import msgpack
+
+_STEPS_MAX: Final = 256  # Older corrections matter only for displaying the times of older messages.
+_decoder = msgpack.Decoder(tuple[int, list[tuple[int, int]]])
+
+
+class Calendar:
+    """Converts log time to wall time and to timer time.
+
+    Timer time leaves out the first correction. That one covers all the time lost before state version 3, and would end
+    the pending delays of nacks early.
+    """
+
+    __slots__ = ("_first_offset_ms", "_steps", "timer_offset_ms")
+
+    def __init__(self) -> None:
+        self._first_offset_ms = 0
+        self._steps: list[tuple[int, int]] = []  # The log time and the offset of each correction.
+        self.timer_offset_ms = 0  # Timer time minus log time.
+
+    @property
+    def offset_ms(self) -> int | None:
+        """Return wall time minus log time, or None before the first correction."""
+        return self._steps[-1][1] if self._steps else None
+
+    def correct(self, now_ms: int, offset_ms: int) -> None:
+        """Use this offset from log time `now_ms` on."""
+        if not self._steps:
+            self._first_offset_ms = offset_ms
+        self._steps = [*self._steps[1 - _STEPS_MAX :], (now_ms, offset_ms)]
+        self.timer_offset_ms = offset_ms - self._first_offset_ms
+
+    def wall_ms_at(self, log_ms: int) -> int:
+        """Return the wall time at which the log had this time."""
+        at = max(0, bisect_right(self._steps, log_ms, key=itemgetter(0)) - 1)
+        return log_ms + (self._steps[at][1] if self._steps else 0)
+
+    def wall_to_timer(self, wall_ms: int) -> int:
+        """Convert a wall time to timer time."""
+        return wall_ms - self._first_offset_ms
+
+    def timer_to_wall(self, timer_ms: int) -> int:
+        """Convert a timer time to wall time."""
+        return timer_ms + self._first_offset_ms
+
+    def encode(self) -> bytes:
+        """Return the bytes for a checkpoint, which are empty before the first correction."""
+        return msgpack.encode((self._first_offset_ms, self._steps)) if self._steps else b""
+
+    @classmethod
+    def decode(cls, data: bytes) -> "Calendar":
+        """Return the calendar that `encode` wrote."""
+        calendar = cls()
+        if data:
+            calendar._first_offset_ms, calendar._steps = _decoder.decode(data)
+            calendar.timer_offset_ms = calendar._steps[-1][1] - calendar._first_offset_ms
+        return calendar

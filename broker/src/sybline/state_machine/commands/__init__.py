@@ -1,0 +1,20 @@
+"""The commands of the replicated log, as plain data.
+
+The API builds a command: it validates the request, hashes passwords and generates random values. The log stores the
+command as msgpack. Tag numbers are part of that format and are never reused. A new command declares its minimum state
+version in `since`, and a new field in `fields_since` (`versions.py`).
+"""
+
+# ruff: noqa: F403, F405 - the modules are parts of one namespace
+
+from typing import TypeAlias
+
+from sybline.state_machine.commands.accounts import *
+from sybline.state_machine.commands.base import *
+from sybline.state_machine.commands.batches import *
+from sybline.state_machine.commands.cluster import *
+from sybline.state_machine.commands.messages import *
+from sybline.state_machine.commands.queues import *
+from sybline.state_machine.commands.sessions import *
+
+AnyCommand: TypeAlias = MessageCommand | QueueCommand | AccountCommand | SessionCommand | BatchCommand | ClusterCommand

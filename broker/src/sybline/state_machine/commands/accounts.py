@@ -1,0 +1,146 @@
+"""Commands that manage users and roles. Their tags are 32 to 47."""
+
+from typing import TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command, Owner, PasswordHash
+from sybline.state_machine.versions import Stored
+
+
+class BootstrapAdmin(Command, frozen=True, tag=32):
+    """Create the initial administrator, unless the cluster has ever had one (U-1)."""
+
+    username: str
+    password: PasswordHash
+
+
+class CreateUser(Command, frozen=True, tag=33):
+    caller: Caller
+    username: str
+    password: PasswordHash
+    # The epoch at which the API found this to be the user's password (G-4), or 0 if it did not check.
+    same_as_epoch: int = 0
+
+
+class DeleteUser(Command, frozen=True, tag=34):
+    caller: Caller
+    username: str
+
+
+class ChangePassword(Command, frozen=True, tag=35):
+    """Change the caller's own password. The API has checked the old one at `checked_epoch`.
+
+    `already_current` means that the API found the *new* password to be current at `checked_epoch` (G-4).
+    """
+
+    caller: Caller
+    password: PasswordHash
+    checked_epoch: int
+    already_current: bool = False
+
+
+class RenewPasswordHash(Command, frozen=True, tag=40):
+    """Store another hash of the password that the user has at `epoch`. Sessions and epoch stay."""
+
+    username: str
+    epoch: int
+    password: PasswordHash
+    since = 2
+
+
+class SetPassword(Command, frozen=True, tag=41):
+    """Give another user a new password, without the old one. All sessions of that user end."""
+
+    caller: Caller
+    username: str
+    password: PasswordHash
+    since = 2
+
+
+class CreateRole(Command, frozen=True, tag=36):
+    """Store a role document. `raw` is its text; the API has parsed `permissions` from it."""
+
+    caller: Caller
+    name: str
+    raw: str
+    permissions: tuple["Permission", ...]
+    # An entity is a pattern, which release 0.1.0 would read as a name. The field only requires state version 2.
+    has_patterns: bool = False
+    fields_since = {"has_patterns": 2}
+
+
+class ReplaceRole(Command, frozen=True, tag=42):
+    """Replace the role of this name (A-6). The fields are those of CreateRole."""
+
+    caller: Caller
+    name: str
+    raw: str
+    permissions: tuple["Permission", ...]
+    since = 2
+
+
+class Permission(Stored, frozen=True):
+    """The part of a role about one action. For admin actions use `*` as the only entity."""
+
+    action: str
+    allow: tuple[str, ...]  # "*" matches any entity. From version 2 on, "a*" matches a prefix.
+    deny: tuple[str, ...]
+
+
+class DeleteRole(Command, frozen=True, tag=37):
+    caller: Caller
+    name: str
+
+
+class AssignRole(Command, frozen=True, tag=38):
+    caller: Caller
+    username: str
+    role: str
+
+
+class UnassignRole(Command, frozen=True, tag=39):
+    caller: Caller
+    username: str
+    role: str
+
+
+class ApplyUser(Command, frozen=True, tag=43):
+    """Create or change a user that a controller manages (M-3, M-4). `raw` and `permissions` are its own role's."""
+
+    caller: Caller
+    username: str
+    owner: Owner
+    expected_owner: str
+    roles: tuple[str, ...]
+    raw: str
+    permissions: tuple[Permission, ...]
+    password: PasswordHash | None  # With None or the user's current hash, the password stays.
+    password_version: str
+    grace_ms: int
+    since = 3
+
+
+class ReleaseUser(Command, frozen=True, tag=44):
+    """Remove the owner of a user, or delete the user, if it has this owner (M-5)."""
+
+    caller: Caller
+    username: str
+    expected_owner: str
+    delete: bool
+    since = 3
+
+
+AccountCommand: TypeAlias = (
+    BootstrapAdmin
+    | CreateUser
+    | DeleteUser
+    | ChangePassword
+    | RenewPasswordHash
+    | SetPassword
+    | CreateRole
+    | ReplaceRole
+    | DeleteRole
+    | AssignRole
+    | UnassignRole
+    | ApplyUser
+    | ReleaseUser
+)

@@ -1,0 +1,45 @@
+"""Commands about the state itself. Their tags are 64 to 79."""
+
+from typing import TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command, PasswordHash
+
+
+class RaiseVersion(Command, frozen=True, tag=64):
+    """Enable the commands, fields and rules up to `version`. It is proposed once all members support them."""
+
+    version: int
+
+
+class SetClock(Command, frozen=True, tag=68):
+    """Set the wall clock of the state to log time plus `offset_ms` (L-10). The leader proposes it."""
+
+    offset_ms: int
+    since = 3
+
+
+class ResetAccess(Command, frozen=True, tag=67):
+    """End all sessions, and make the configured administrator usable. Only a restore writes this (ADR-0018)."""
+
+    username: str
+    password: PasswordHash | None  # If None, the users stay as they are.
+    since = 3
+
+
+class AdoptSettings(Command, frozen=True, tag=65):
+    """Adopt these values of the leader's configuration as the cluster settings (ADR-0012)."""
+
+    values: tuple[tuple[str, str], ...]  # name and value
+    since = 2
+
+
+class ChooseSettings(Command, frozen=True, tag=66):
+    """Override cluster settings, or reset overrides so that the leader's configuration applies again."""
+
+    caller: Caller
+    values: tuple[tuple[str, str], ...]  # name and value
+    reset: tuple[str, ...]
+    since = 2
+
+
+ClusterCommand: TypeAlias = RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings

@@ -1,0 +1,191 @@
+"""Commands that publish, lease and ack messages. Their tags are 1 to 15."""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import ClassVar, Final, TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command, PositionRange
+from sybline.state_machine.headers import NO_HEADERS, HeaderColumns
+from sybline.state_machine.sizes import has_own_sizes
+from sybline.state_machine.versions import Stored
+from sybline.util.binary import NUMBERS, column_from
+
+
+class EnqueueRun(Stored, frozen=True):
+    """Consecutive messages of a batch with the same routing key and the same size."""
+
+    key_number: int  # index into Enqueue.routing_keys
+    count: int
+    size_bytes: int  # of each body; see `sizes.py`
+
+
+class Marks(Stored, frozen=True):
+    """The publish options of a run that steer its delivery. Each is 0 or empty if it is not used."""
+
+    delay_ms: int = 0
+    deliver_at_ms: int = 0  # Unix time. At most one of this and `delay_ms` is set.
+    ttl_ms: int = 0
+    priority: int = 0
+    group: str = ""
+
+
+NO_MARKS: Final = Marks()
+
+
+class Enqueue(Command, frozen=True, tag=1):
+    """Publish a batch atomically (P-2, P-4). Only this entry holds the bodies; queues store positions."""
+
+    caller: Caller
+    routing_keys: tuple[str, ...]  # distinct
+    runs: tuple[EnqueueRun, ...]  # in request order
+    bodies: memoryview  # all bodies, joined in request order; once decoded, a view of the log entry
+    batch: bool = False  # Selects the permission: SubmitBatchedMessages or SubmitMessage.
+    idempotency_key: str = ""  # Optional (P-8).
+    digest: bytes = b""  # SHA-256 over routing keys and bodies, only with an idempotency key
+
+
+class EnqueueFrame(Enqueue, frozen=True, tag=7):
+    """Publish a frame of a stream (T-1, T-2). Each routing key is accepted or rejected separately."""
+
+    producer: bytes = b""  # Identifies the sender across streams. If it is empty, frames are not deduplicated.
+    sequence: int = 0  # The increasing sequence number of this frame.
+    after: int = 0  # The sequence number of the producer's previous frame, or 0 for the first.
+    headers: HeaderColumns = NO_HEADERS
+    sizes: bytes = b""  # A column with the message sizes of all runs that have OWN_SIZES.
+    exchanges: tuple[str, ...] = ()  # The exchange of each routing key, or empty if all use the default exchange.
+    # The marks of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
+    marks: tuple[Marks, ...] = ()
+    since = 2
+    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
+
+
+def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:
+    """Yield the runs of a batch so that all messages of each have the same size."""
+    sizes = iter(column_from(NUMBERS, command.sizes) if isinstance(command, EnqueueFrame) else ())
+    for run in command.runs:
+        if has_own_sizes(run.size_bytes):
+            yield from (EnqueueRun(run.key_number, 1, size) for size in islice(sizes, run.count))
+        else:
+            yield run
+
+
+class Checkout(Command, frozen=True, tag=2):
+    """Lease up to `amount` messages to the caller (L-1)."""
+
+    caller: Caller
+    queue: str
+    amount: int
+    answer_bytes_max: int  # The size limit of the encoded MessageCollection (Z-3).
+    lease_ms: int
+    repeated: bool = False  # The previous response was lost, so redeliver the caller's leases first (L-2).
+    # The session of the client that opened the stream. If set, the first lease creates the caller's own session (T-7).
+    login: bytes = b""
+    fields_since: ClassVar = {"repeated": 2, "login": 3}
+
+
+class Renew(Command, frozen=True, tag=8):
+    """Renew all of the caller's leases in a queue, until `lease_ms` from now (T-5)."""
+
+    caller: Caller
+    queue: str
+    lease_ms: int
+    since = 2
+
+
+class RenewAll(Command, frozen=True, tag=11):
+    """Like Renew, for the consumers of one member process whose ids are between `first` and `last` (T-5)."""
+
+    process: bytes  # The ids of its consumers end with this.
+    first: bytes
+    last: bytes
+    lease_ms: int
+    since = 3
+
+
+class AnnounceConsumers(Command, frozen=True, tag=12):
+    """Tell the other members that consumers of this process wait for a queue (T-8). No decision depends on it."""
+
+    process: bytes
+    queue: str
+    consumers: int
+    since = 3
+
+
+class Subscribe(Command, frozen=True, tag=13):
+    """Register a consumer of a queue that tracks its consumers (T-9). `caller` is the client's login."""
+
+    caller: Caller
+    queue: str
+    consumer: bytes  # The id that holds its leases, which ends with the id of its member process.
+    name: str  # A later consumer of the same user with this name takes the subscription over. It may be empty.
+    since = 3
+
+
+class Unsubscribe(Command, frozen=True, tag=14):
+    """End a consumer's subscription, at once or after `linger_ms` unless another consumer takes it over."""
+
+    queue: str
+    consumer: bytes
+    linger_ms: int
+    since = 3
+
+
+class RenewSubscriptions(Command, frozen=True, tag=15):
+    """Keep the subscriptions of a member process for another SUBSCRIPTION_MS."""
+
+    process: bytes
+    since = 3
+
+
+class Ack(Command, frozen=True, tag=3):
+    """Ack: remove messages that the caller leases (N-1, B-4)."""
+
+    caller: Caller
+    queue: str
+    ranges: tuple[PositionRange, ...]  # sorted, disjoint
+    batch: bool = False  # BatchAck or Ack permission
+    is_final: bool = False  # The client cannot retry this ack, so it is not recorded for deduplication (G-4).
+    fields_since: ClassVar = {"is_final": 3}
+
+
+class Nack(Command, frozen=True, tag=4):
+    """Nack: count a failed attempt, then requeue or dead-letter the messages (N-2, N-3)."""
+
+    caller: Caller
+    queue: str
+    ranges: tuple[PositionRange, ...]
+    batch: bool = False
+    # The leader knows that another session polled this queue recently (N-6).
+    others_polling: bool = False
+    undelivered: bool = False  # The API could not deliver the messages, so no failed attempt is counted.
+    delays_ms: tuple[int, ...] = ()  # The redelivery delay of each range, or empty for none.
+    fields_since: ClassVar = {"undelivered": 2, "delays_ms": 2}
+
+
+class Discard(Command, frozen=True, tag=5):
+    """Reject: dead-letter the messages at once (N-8)."""
+
+    caller: Caller
+    queue: str
+    ranges: tuple[PositionRange, ...]
+
+
+class Tick(Command, frozen=True, tag=6):
+    """Do what is due: expire leases, sessions and messages, and end delays. The leader proposes it."""
+
+
+MessageCommand: TypeAlias = (
+    Enqueue
+    | EnqueueFrame
+    | Checkout
+    | Renew
+    | RenewAll
+    | AnnounceConsumers
+    | Subscribe
+    | Unsubscribe
+    | RenewSubscriptions
+    | Ack
+    | Nack
+    | Discard
+    | Tick
+)

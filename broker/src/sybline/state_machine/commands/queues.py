@@ -1,0 +1,115 @@
+"""Commands that manage queues. Their tags are 16 to 31."""
+
+from typing import ClassVar, TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
+from sybline.state_machine.policy import QueuePolicy
+
+
+class DeclareQueue(Command, frozen=True, tag=16):
+    caller: Caller
+    name: str
+    routing_key: str
+    size: int  # messages, in every state (Q-2)
+    retry_limit: int
+    dead_letter: bool
+    max_bytes: int = 0  # 0 means no limit
+    policy: QueuePolicy | None = None  # None means the default policy for a new queue, and matches any existing one.
+    fields_since: ClassVar = {"policy": 3}
+
+
+class DeleteQueue(Command, frozen=True, tag=17):
+    caller: Caller
+    queue: str
+
+
+class Purge(Command, frozen=True, tag=18):
+    caller: Caller
+    queue: str
+    include_leased: bool = False
+    positions: tuple[PositionRange, ...] = ()  # If set, purge only these messages, provided they are ready.
+    fields_since: ClassVar = {"positions": 2}
+
+
+class Redrive(Command, frozen=True, tag=19):
+    """Move up to `amount` dead letters, oldest first, back to their origin or to `target` (D-7).
+
+    One command moves at most MOVES_PER_COMMAND_MAX; send it again to move more. All commands with the same idempotency
+    key share `amount`, and the reply counts their total.
+    """
+
+    caller: Caller
+    queue: str
+    amount: int
+    target: str = ""
+    positions: tuple[PositionRange, ...] = ()  # If set, move only these messages, provided they are ready.
+    idempotency_key: str = ""
+    fields_since: ClassVar = {"positions": 2, "idempotency_key": 2}
+
+
+class Bind(Command, frozen=True, tag=20):
+    caller: Caller
+    queue: str
+    routing_key: str
+
+
+class Unbind(Command, frozen=True, tag=21):
+    caller: Caller
+    queue: str
+    routing_key: str
+
+
+class SetQueueAccess(Command, frozen=True, tag=22):
+    """Replace the access list of a queue (A-5): user names or "role:<name>"; empty means no restriction."""
+
+    caller: Caller
+    queue: str
+    producers: tuple[str, ...]
+    consumers: tuple[str, ...]
+
+
+class ConfigureQueue(Command, frozen=True, tag=23):
+    """Change the options of a queue (Q-9). Its messages stay, also above a new limit."""
+
+    caller: Caller
+    queue: str
+    size: int
+    retry_limit: int
+    max_bytes: int
+    policy: QueuePolicy | None = None  # None keeps the policy.
+    since = 2
+    fields_since: ClassVar = {"policy": 3}
+
+
+class SetQueueOwner(Command, frozen=True, tag=24):
+    """Set the owner of a queue, or remove it by one without a name (M-1)."""
+
+    caller: Caller
+    queue: str
+    owner: Owner
+    expected_owner: str
+    since = 3
+
+
+class DeleteOwnedQueue(Command, frozen=True, tag=25):
+    """Delete a queue and its dead-letter queue, if it has this owner (M-2)."""
+
+    caller: Caller
+    queue: str
+    expected_owner: str
+    if_empty: bool
+    since = 3
+
+
+QueueCommand: TypeAlias = (
+    DeclareQueue
+    | DeleteQueue
+    | Purge
+    | Redrive
+    | Bind
+    | Unbind
+    | SetQueueAccess
+    | ConfigureQueue
+    | SetQueueOwner
+    | DeleteOwnedQueue
+)

@@ -1,0 +1,46 @@
+"""Commands that open and end sessions. Their tags are 48 to 63."""
+
+from typing import ClassVar, TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command
+
+
+class OpenSession(Command, frozen=True, tag=48):
+    """Log in. The API has checked the password at `credential_epoch` (S-1, S-6)."""
+
+    username: str
+    credential_epoch: int
+    token_hash: bytes  # SHA-256 of the token
+    consumer: bytes  # new consumer id; not used if a session is resumed
+    token_ms: int
+    resume_token_hash: bytes = b""  # of an older token of the same user
+
+
+class CloseSession(Command, frozen=True, tag=49):
+    """Log out: end the caller's session with all its tokens (S-5)."""
+
+    caller: Caller
+    is_broken: bool = False  # The consumer disconnected abruptly, so its leases count as failed attempts.
+    tokens_ms: int = 0  # The longest token lifetime of an external session, or 0 if unknown.
+    fields_since: ClassVar = {"is_broken": 2, "tokens_ms": 2}
+
+
+class EndSessions(Command, frozen=True, tag=50):
+    """End sessions of a user (S-11): the one of a consumer, or all but the caller's own."""
+
+    caller: Caller
+    username: str
+    consumer: bytes = b""  # empty: all
+    since = 2
+
+
+class RenewSession(Command, frozen=True, tag=51):
+    """Renew a valid token of the caller, until `token_ms` from now (S-12)."""
+
+    caller: Caller
+    token_hash: bytes
+    token_ms: int
+    since = 2
+
+
+SessionCommand: TypeAlias = OpenSession | CloseSession | EndSessions | RenewSession

@@ -1,0 +1,44 @@
+"""The options of a queue that steer delivery. `queue_options.py` has their ranges and descriptions."""
+
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+
+Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
+
+
+class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """It is stored as a map without defaults, so unlike other nested structures it can grow."""
+
+    message_ttl_ms: int = 0
+    overflow: Overflow = "reject"
+    max_priority: int = 0
+    retry_delay_ms: int = 0
+    retry_delay_max_ms: int = 3_600_000
+    retry_factor: int = 2
+    retry_jitter_percent: int = 20
+    dead_letter_exchange: str = ""
+    dead_letter_routing_key: str = ""  # If it is empty, a dead letter keeps its routing key.
+    single_active_consumer: bool = False
+    exclusive: bool = False
+    auto_delete: bool = False
+    expires_ms: int = 0
+
+    @property
+    def routes_dead_letters(self) -> bool:
+        """Return whether dead letters go to an exchange. A routing key alone means the default exchange."""
+        return bool(self.dead_letter_exchange or self.dead_letter_routing_key)
+
+    @property
+    def is_temporary(self) -> bool:
+        """Return whether the cluster deletes the queue once it is unused."""
+        return self.exclusive or self.auto_delete or self.expires_ms > 0
+
+    @property
+    def tracks_consumers(self) -> bool:
+        """Return whether consumers must subscribe in the log. Other queues know only the consumers with leases."""
+        return self.single_active_consumer or self.is_temporary
+
+
+DEFAULT_POLICY: Final = QueuePolicy()
+FIXED_FIELDS: Final = ("max_priority", "exclusive", "auto_delete")  # They cannot change after creation.
