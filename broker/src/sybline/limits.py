@@ -59,7 +59,7 @@ UNCLAIMED_QUEUE_MS: Final = 60_000  # An exclusive queue is deleted unless a con
 REPLY_QUEUE_PREFIX: Final = "sybline.reply."  # Exclusive queues with this prefix need no permission by name (F-12).
 
 # --- Names (Z-2, wire §8) ---
-QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name or routing key.
+QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name, exchange name or routing key.
 DEAD_LETTER_SUFFIX: Final = "-dlq"  # The suffix that names the dead-letter queue of a queue.
 USER_NAME_BYTES_MAX: Final = 128  # The longest user name.
 PASSWORD_BYTES_MAX: Final = 1024  # The longest password.
@@ -75,6 +75,10 @@ QUEUE_NUMBER_MAX: Final = (1 << 32) - 1  # The largest value of a queue's messag
 QUEUE_BYTES_MAX: Final = (1 << 63) - 1  # The largest value of a queue's byte limit.
 BINDINGS_MAX: Final = 100_000  # The most bindings in a cluster.
 QUEUES_PER_KEY_MAX: Final = 1_000  # The most queues bound to one routing key.
+EXCHANGES_MAX: Final = 1_000  # The most exchanges in a cluster.
+TOPIC_PATTERNS_MAX: Final = 1_000  # The most distinct wildcard patterns that are bound to one topic exchange.
+TOPIC_HASHES_MAX: Final = 2  # The most `#` wildcards in a topic pattern.
+TOPIC_WORDS_MAX: Final = 32  # The most words in a topic pattern that has wildcards.
 USERS_MAX: Final = 10_000  # The most users in a cluster.
 ROLES_MAX: Final = 1_000  # The most roles in a cluster.
 ROLES_PER_USER_MAX: Final = 100  # The most roles of one user.

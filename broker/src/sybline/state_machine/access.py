@@ -64,6 +64,11 @@ def permits(state: State, user: str, action: Action, entity: str) -> bool:
     return grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE)
 
 
+def destination_entity(exchange: str, routing_key: str) -> str:
+    """Return the name by which roles refer to a routing key of an exchange (A-7)."""
+    return f"{exchange}/{routing_key}" if exchange else routing_key
+
+
 def forbidden(action: Action, subject: str) -> Rejected:
     """Return the permission-denied reply for an action."""
     return Rejected(Reason.FORBIDDEN, subject, (action.value,))

@@ -56,6 +56,7 @@ class Root(Stored, frozen=True):
     settings: bytes = b""
     ownership: bytes = b""
     calendar: bytes = b""
+    exchanges: bytes = b""
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -63,6 +64,7 @@ class Root(Stored, frozen=True):
         "settings": 2,
         "ownership": 3,
         "calendar": 3,
+        "exchanges": 3,
     }
 
 
@@ -94,6 +96,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
         settings=state.settings.encode(),
         ownership=state.ownership.capture(capture),
         calendar=state.calendar.encode(),
+        exchanges=state.exchanges.capture(capture),
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -154,6 +157,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
     state.calendar = Calendar.decode(root.calendar)
+    state.exchanges.load(root.exchanges, reader)
     _join_owners(state, owners)
     _compute(state)
     return state
@@ -197,4 +201,6 @@ def dump(state: State) -> bytes:
 
 def _dump_later_parts(state: State) -> tuple[object, ...]:
     second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
-    return second if state.version < 3 else (*second, state.ownership.dump(), state.calendar.encode())
+    if state.version < 3:
+        return second
+    return *second, state.ownership.dump(), state.calendar.encode(), state.exchanges.dump()

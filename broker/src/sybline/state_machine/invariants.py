@@ -21,6 +21,7 @@ def check_invariants(state: State) -> None:
     state.producers.check_invariants()
     state.retries.check_invariants()
     state.requests.check_invariants()
+    state.exchanges.check_invariants()
     for queue in state.queues.values():
         _check_lists(queue)
         _check_sums(queue)

@@ -190,9 +190,10 @@ class StateReads:
         """Return all routing keys, sorted."""
         return tuple(sorted(self._state.routing.keys))
 
-    def queues_of(self, routing_key: str) -> tuple[str, ...] | None:
-        """Return the queues of a key in the order they were bound, or None if the key is unknown."""
-        queues = self._state.routing.keys.get(routing_key)
+    def queues_of(self, routing_key: str, exchange: str = "") -> tuple[str, ...] | None:
+        """Return the queues that a message enters; None for an unknown exchange or key of the default exchange."""
+        state = self._state
+        queues = state.exchanges.route(exchange, routing_key) if exchange else state.routing.keys.get(routing_key)
         return None if queues is None else tuple(queue.name for queue in queues)
 
     def access_list(self, queue: str) -> tuple[tuple[str, ...], tuple[str, ...]] | None:

@@ -19,6 +19,7 @@ from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.ownership import Ownership
 from sybline.state_machine.queues.delays import Delays
+from sybline.state_machine.queues.exchanges import Exchanges
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
 
@@ -107,6 +108,7 @@ class State:
         "delays",
         "deleted_messages",
         "dues",
+        "exchanges",
         "holders",
         "holdings",
         "idempotency",
@@ -141,6 +143,7 @@ class State:
         self.queues: dict[str, Queue] = {}
         self.next_number = 1  # of the next queue
         self.routing = Routing()
+        self.exchanges = Exchanges(self.queues)
         self.ownership = Ownership()
         self.idempotency = IdempotencyKeys()
         self.producers = Producers()

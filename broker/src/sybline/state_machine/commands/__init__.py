@@ -13,6 +13,7 @@ from sybline.state_machine.commands.accounts import *
 from sybline.state_machine.commands.base import *
 from sybline.state_machine.commands.batches import *
 from sybline.state_machine.commands.cluster import *
+from sybline.state_machine.commands.exchanges import *
 from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
 from sybline.state_machine.commands.sessions import *

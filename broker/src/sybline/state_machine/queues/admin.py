@@ -141,6 +141,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
 def delete(state: State, queue: Queue) -> None:
     """Remove a queue with its bindings and messages."""
     state.routing.unbind_all(queue)
+    state.exchanges.unbind_queue(queue)
     for consumer in list(queue.holdings):
         leasing.drop_holding(state, queue, consumer)
     state.remove_queue(queue)

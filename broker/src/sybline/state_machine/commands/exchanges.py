@@ -1,0 +1,51 @@
+"""Commands that manage exchanges and their bindings (R-7). Their tags are 80 to 95."""
+
+from typing import Literal, TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command
+
+ExchangeKind: TypeAlias = Literal["direct", "fanout", "topic"]
+
+
+class DeclareExchange(Command, frozen=True, tag=80):
+    caller: Caller
+    name: str
+    kind: ExchangeKind
+    alternate: str = ""  # The exchange that gets the messages which match no binding.
+    since = 3
+
+
+class ConfigureExchange(Command, frozen=True, tag=81):
+    caller: Caller
+    name: str
+    alternate: str
+    since = 3
+
+
+class DeleteExchange(Command, frozen=True, tag=82):
+    caller: Caller
+    name: str
+    since = 3
+
+
+class AddBinding(Command, frozen=True, tag=83):
+    """Bind a queue or an exchange to a named exchange. `Bind` does it for the default exchange."""
+
+    caller: Caller
+    exchange: str
+    routing_key: str
+    destination: str
+    to_exchange: bool = False
+    since = 3
+
+
+class RemoveBinding(Command, frozen=True, tag=84):
+    caller: Caller
+    exchange: str
+    routing_key: str
+    destination: str
+    to_exchange: bool = False
+    since = 3
+
+
+ExchangeCommand: TypeAlias = DeclareExchange | ConfigureExchange | DeleteExchange | AddBinding | RemoveBinding

@@ -1,0 +1,231 @@
+"""The tables of exchanges and their bindings, and which queues a publish to an exchange enters (R-7).
+
+The default exchange, whose name is empty, is in `routing`. The rules are in `exchange_admin`. A route depends only on
+which exchanges and bindings exist, never on their order or on the cache.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from msgspec import msgpack
+
+from sybline import limits
+from sybline.state_machine.commands import ExchangeKind
+from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.queues import topics
+from sybline.state_machine.queues.queue import Queue
+
+_ROWS_PER_PAGE: Final = 256
+# The route cache is cleared when it holds this many queue references. A route itself counts as _ROUTE_COST of them.
+_CACHE_COST_MAX: Final = 500_000
+_ROUTE_COST: Final = 50
+
+
+class Binding(NamedTuple):
+    """A binding of a queue or an exchange to an exchange. The field order is part of the checkpoint format."""
+
+    exchange: str
+    routing_key: str
+    destination: str
+    to_exchange: bool
+
+
+class Exchange:
+    """An exchange with the index of its bindings, which is computed."""
+
+    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns")
+
+    def __init__(self, name: str, kind: ExchangeKind, alternate: str) -> None:
+        self.name = name
+        self.kind = kind
+        self.alternate = alternate  # It may name an exchange that does not exist.
+        self.bindings = 0
+        self.keys: dict[str, dict[Binding, None]] = {}  # by `index_key`
+        self.patterns = topics.TopicTrie()  # the keys that have wildcards
+
+    def index_key(self, routing_key: str) -> str:
+        """Return the key under which a binding is found. A fanout exchange ignores routing keys."""
+        return "" if self.kind == "fanout" else routing_key
+
+    def is_pattern(self, routing_key: str) -> bool:
+        """Return whether the key of a binding is a wildcard pattern here."""
+        return self.kind == "topic" and topics.has_wildcards(routing_key)
+
+    def match(self, routing_key: str) -> list[Binding]:
+        """Return the bindings that match the key of a message. A binding may occur twice."""
+        found = list(self.keys.get(self.index_key(routing_key), ()))
+        if len(self.patterns):
+            for pattern in self.patterns.match(routing_key):
+                found += self.keys[pattern]
+        return found
+
+    def own_bindings(self) -> list[Binding]:
+        """Return the bindings whose source it is, sorted."""
+        return sorted(binding for bindings in self.keys.values() for binding in bindings)
+
+
+_exchanges_decoder = msgpack.Decoder(list[tuple[str, ExchangeKind, str]])
+_bindings_decoder = msgpack.Decoder(list[Binding])
+_pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
+
+
+def _encode_exchanges(rows: dict[str, Exchange]) -> bytes:
+    return msgpack.encode([(each.name, each.kind, each.alternate) for each in rows.values()])
+
+
+def _decode_exchanges(page: bytes) -> Iterator[tuple[str, Exchange]]:
+    return ((row[0], Exchange(*row)) for row in _exchanges_decoder.decode(page))
+
+
+def _encode_bindings(rows: dict[Binding, None]) -> bytes:
+    return msgpack.encode(list(rows))
+
+
+def _decode_bindings(page: bytes) -> Iterable[tuple[Binding, None]]:
+    return dict.fromkeys(_bindings_decoder.decode(page)).items()
+
+
+class Exchanges:
+    """All named exchanges and their bindings."""
+
+    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named")
+
+    def __init__(self, queues: Mapping[str, Queue]) -> None:
+        """`queues` is the state's table of queues, which this only reads."""
+        self._queues = queues
+        self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
+        self.bindings: Table[Binding, None] = Table(_ROWS_PER_PAGE, _encode_bindings)
+        self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
+        self._cache: dict[tuple[str, str], tuple[Queue, ...]] = {}
+        self._cache_cost = 0
+
+    # --- queries ---
+    def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
+        """Return the queues that a message enters, each once and by number, or None if the exchange is unknown."""
+        queues = self._cache.get((exchange, routing_key))
+        if queues is None and exchange in self.named:
+            queues = self._find_route(exchange, routing_key)
+            if self._cache_cost >= _CACHE_COST_MAX:
+                self._clear_cache()
+            self._cache[exchange, routing_key] = queues
+            self._cache_cost += _ROUTE_COST + len(queues)
+        return queues
+
+    def _find_route(self, first: str, routing_key: str) -> tuple[Queue, ...]:
+        names: set[str] = set()
+        visited = {first}
+        waiting = [first]
+        while waiting:
+            exchange = self.named[waiting.pop()]
+            bindings = exchange.match(routing_key)
+            names.update(binding.destination for binding in bindings if not binding.to_exchange)
+            following = [binding.destination for binding in bindings if binding.to_exchange]
+            if not bindings and exchange.alternate in self.named:
+                following = [exchange.alternate]
+            for name in following:
+                if name not in visited:
+                    visited.add(name)
+                    waiting.append(name)
+        return tuple(sorted((self._queues[name] for name in names), key=attrgetter("number")))
+
+    def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
+        """Return the bindings of a queue or an exchange to named exchanges, sorted."""
+        return sorted(self._incoming.get((destination, to_exchange), ()))
+
+    # --- mutations ---
+    def add(self, name: str, kind: ExchangeKind, alternate: str) -> None:
+        """Create an exchange whose name is free."""
+        self.named.put(name, Exchange(name, kind, alternate))
+        self._clear_cache()  # It may be the alternate of another exchange.
+
+    def set_alternate(self, name: str, alternate: str) -> None:
+        """Change the alternate of an exchange."""
+        self.named.changes(name).alternate = alternate
+        self._clear_cache()
+
+    def remove(self, name: str) -> None:
+        """Remove an exchange with the bindings from it and to it."""
+        for binding in self.named[name].own_bindings():
+            self.unbind(binding)
+        for binding in self.bindings_to(name, to_exchange=True):
+            self.unbind(binding)
+        self.named.remove(name)
+        self._clear_cache()
+
+    def bind(self, binding: Binding) -> None:
+        """Add a binding that does not exist, between ends that do."""
+        self.bindings.put(binding, None)
+        self._index(binding)
+        self._clear_cache()
+
+    def _index(self, binding: Binding) -> None:
+        exchange = self.named[binding.exchange]
+        key = exchange.index_key(binding.routing_key)
+        if key not in exchange.keys and exchange.is_pattern(key):
+            exchange.patterns.add(key)
+        exchange.keys.setdefault(key, {})[binding] = None
+        exchange.bindings += 1
+        self._incoming.setdefault((binding.destination, binding.to_exchange), {})[binding] = None
+
+    def unbind(self, binding: Binding) -> None:
+        """Remove a binding that exists."""
+        self.bindings.remove(binding)
+        exchange = self.named[binding.exchange]
+        exchange.bindings -= 1
+        key = exchange.index_key(binding.routing_key)
+        del exchange.keys[key][binding]
+        if not exchange.keys[key]:
+            del exchange.keys[key]
+            if exchange.is_pattern(key):
+                exchange.patterns.remove(key)
+        destination = binding.destination, binding.to_exchange
+        del self._incoming[destination][binding]
+        if not self._incoming[destination]:
+            del self._incoming[destination]
+        self._clear_cache()
+
+    def unbind_queue(self, queue: Queue) -> None:
+        """Remove every binding of a queue (Q-4)."""
+        for binding in self.bindings_to(queue.name, to_exchange=False):
+            self.unbind(binding)
+
+    def _clear_cache(self) -> None:
+        self._cache.clear()
+        self._cache_cost = 0
+
+    # --- checkpoints ---
+    def dump(self) -> bytes:
+        """Return everything, in order."""
+        return msgpack.encode((self.named.dump(), self.bindings.dump()))
+
+    def capture(self, capture: Capture) -> bytes:
+        """Add the tables to a capture and return their page references, or b"" if there is no exchange."""
+        if not len(self.named):
+            return b""
+        return msgpack.encode((self.named.capture(capture), self.bindings.capture(capture)))
+
+    def load(self, pages: bytes, reader: PageReader) -> None:
+        """Fill these empty tables from pages."""
+        if pages:
+            named, bindings = _pages_decoder.decode(pages)
+            self.named.load(named, reader, _decode_exchanges)
+            self.bindings.load(bindings, reader, _decode_bindings)
+            for binding in self.bindings:
+                self._index(binding)
+
+    def check_invariants(self) -> None:
+        """Raise AssertionError if the tables, their indexes and the cache contradict each other."""
+        for binding in self.bindings:
+            ends = self.named if binding.to_exchange else self._queues
+            assert binding.destination in ends, "no binding outlives its destination (R-7)"
+            assert binding in self._incoming[binding.destination, binding.to_exchange]
+            exchange = self.named[binding.exchange]
+            assert binding in exchange.keys[exchange.index_key(binding.routing_key)]
+        for exchange in self.named.values():
+            assert exchange.bindings == sum(map(len, exchange.keys.values()))
+            assert len(exchange.patterns) == sum(map(exchange.is_pattern, exchange.keys)) <= limits.TOPIC_PATTERNS_MAX
+        assert len(self.bindings) == sum(exchange.bindings for exchange in self.named.values())
+        assert len(self.bindings) == sum(map(len, self._incoming.values()))
+        for (name, routing_key), queues in self._cache.items():
+            assert queues == self._find_route(name, routing_key), "no cached route is stale"
