@@ -31,7 +31,7 @@ plugins:
           options:
             heading_level: 3
             inherited_members: true
-            filters: ["!^_", "!^(wait_for_room|put|keep_error|look_up|give_back|leave_block|facts|may_retry|retry_limit)$"]  # internals, aliases
+            filters: ["!^_", "!^(wait_for_room|put|publish_checked|keep_error|look_up|give_back|leave_block|facts|may_retry|retry_limit)$"]  # internals, aliases
             members_order: source
             show_root_heading: true
             show_signature_annotations: true

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from sybline.client.broker import connect as connect
     from sybline.client.consumer import Consumer as Consumer
     from sybline.client.delivery import DeadLetter as DeadLetter
+    from sybline.client.delivery import Death as Death
     from sybline.client.errors import AccessError as AccessError
     from sybline.client.errors import AckError as AckError
     from sybline.client.errors import AuthenticationError as AuthenticationError
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from sybline.client.headers import Headers as Headers
     from sybline.client.message import Confirmation as Confirmation
     from sybline.client.message import Message as Message
+    from sybline.client.publish_options import PublishKeywords as PublishKeywords
     from sybline.client.queue_info import QueueInfo as QueueInfo
 
     __version__: str
@@ -41,11 +43,12 @@ _MODULES = {
         "blocking_consumer": "BlockingConsumer BlockingMessage",
         "broker": "Broker SendingPublisher connect",
         "consumer": "Consumer",
-        "delivery": "DeadLetter",
+        "delivery": "DeadLetter Death",
         "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
         "PermissionDeniedError PublishError UnavailableError",
         "headers": "Headers",
         "message": "Confirmation Message",
+        "publish_options": "PublishKeywords",
         "queue_info": "QueueInfo",
     }.items()
     for name in names.split()

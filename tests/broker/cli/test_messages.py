@@ -361,7 +361,7 @@ async def test_a_publish_waits_for_the_voters_of_a_new_cluster(api: Api, run: Ru
 async def test_what_may_be_stored_is_not_sent_again_when_its_key_may_be_forgotten(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sybline.client.base_broker._KEYED_PUBLISH_S_MAX", 0)
+    monkeypatch.setattr("sybline.client.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
         before = len(api.log.proposed)
@@ -376,7 +376,7 @@ async def test_what_is_not_stored_is_sent_again_however_late(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run("publish", "--create", "orders", "before")
-    monkeypatch.setattr("sybline.client.base_broker._KEYED_PUBLISH_S_MAX", 0)
+    monkeypatch.setattr("sybline.client.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
     before = len(api.log.proposed)
 
     def lose() -> None:

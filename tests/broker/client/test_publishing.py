@@ -28,7 +28,7 @@ DAY_S = 24 * 3_600.0
 
 async def test_a_message_that_cannot_be_sent_takes_no_error_from_another(broker: sybline.Broker) -> None:
     outcomes = await asyncio.gather(
-        broker.publish("q", b""), broker.publish("nowhere", b"x"), broker.publish("q", b"x"), return_exceptions=True
+        broker.publish("", b"x"), broker.publish("nowhere", b"x"), broker.publish("q", b"x"), return_exceptions=True
     )
     assert [getattr(outcome, "reason", None) for outcome in outcomes] == ["INVALID_ARGUMENT", "KEY_NOT_FOUND", None]
 
@@ -240,7 +240,7 @@ async def test_a_list_is_safe_as_a_whole_or_says_which_messages_are_not(api: Api
     assert total(api) == 3_000
     await broker.create_queue("small", size=2)
     with pytest.raises(sybline.NotAllStored, match="2 of 4 messages were not confirmed, the first at index 1") as told:
-        await broker.publish_many("small", [b"a", b"", b"c", b"d"])
+        await broker.publish_many("small", [b"a", bytes(limits.BODY_BYTES_MAX + 1), b"c", b"d"])
     assert {place: error.reason for place, error in told.value.errors.items()} == {
         1: "INVALID_ARGUMENT",
         3: "QUEUE_FULL",
@@ -258,7 +258,8 @@ async def test_a_caller_that_gives_up_a_list_leaves_no_error_that_nothing_asks_f
     reported: list[Any] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context))
     api.log.released.clear()
-    publishing = asyncio.create_task(broker.publish_many("q", [b"", b"x", b"y"]))  # refused, sent, without room
+    bodies = [bytes(limits.BODY_BYTES_MAX + 1), b"x", b"y"]  # rejected, sent, without room
+    publishing = asyncio.create_task(broker.publish_many("q", bodies))
     await wait_for(lambda: api.metrics.started[PUBLISH], what="it is sent", deadline_s=WAIT_S)
     publishing.cancel()
     with pytest.raises(asyncio.CancelledError):

@@ -5,20 +5,20 @@ import warnings
 from collections.abc import Awaitable, Generator, Iterable
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self, Unpack
+from typing import Any, NoReturn, Self, Unpack
 from weakref import finalize
 
-import grpc
-
-from sybline import limits
 from sybline.client import compat
 from sybline.client.access import Access
-from sybline.client.connection import DEFAULT_TIMEOUT_S, IDEMPOTENCY_KEY, NO_SESSION, Connection, OpenChannel
+from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection, OpenChannel
 from sybline.client.consumer import Consumer, check_prefetch
 from sybline.client.declarations import declare_queue, read_defaults
-from sybline.client.errors import BrokerError, PublishError, is_retryable, is_too_large, read_reason
+from sybline.client.errors import BrokerError
+from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
-from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
+from sybline.client.idempotent_publish import publish_idempotently
+from sybline.client.payload import Body
+from sybline.client.publish_options import PublishKeywords, read_options
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
@@ -26,9 +26,6 @@ from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
-
-# A publish with an idempotency key is not retried when the cluster may have forgotten the key (P-8).
-_KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_DEADLINE_S_MAX
 
 
 class BaseBroker(compat.BrokerAliases):
@@ -96,41 +93,45 @@ class BaseBroker(compat.BrokerAliases):
         *,
         timeout: float | None = None,
         idempotency_key: str | None = None,
-    ) -> None:
+        **options: Unpack[PublishKeywords],
+    ) -> Skipped | None:
         """Return once the message is fsynced on a majority of members. Concurrent publishes are batched.
 
         Args:
             key: The routing key.
-            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            body: At most the cluster's `limits.body_bytes_max`.
             headers: Strings or bytes by name, which consumers get with the body.
             timeout: Seconds for the whole call.
             idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
-                may be retried after any error. Such a message is not batched, and cannot have headers.
+                may be retried after any error. Such a message is not batched, needs a body, and can have neither
+                headers nor options other than `mandatory`.
+            options: Exchange, delay, TTL and so on; see `PublishKeywords`.
+
+        Returns:
+            None, or the names of the queues that skipped the message because they were full.
 
         Raises:
+            ValueError: an option is out of range.
             PublishError: the message was rejected, for instance because no queue has this routing key.
             UnavailableError: no member confirmed it in time. `outcome_unknown` says whether it may be stored.
         """
+        chosen = read_options(options) if options else None
         if idempotency_key is None:
-            return await self._publisher.publish(key, body, headers, timeout=timeout)
-        check_idempotency_key(idempotency_key)
+            return await self._publisher.publish_checked(key, body, headers, chosen, timeout)
         if headers:
             raise ValueError("a message with an idempotency_key cannot have headers: members do not support that")
-        check_key(key)
-        request = mq_pb2.MessageInfo(routingKey=key, data=(data := to_bytes(body)))
-        check_size(len(data))
-        await self._connection.call(
-            "SubmitMessage",
-            request,
-            more=((IDEMPOTENCY_KEY, idempotency_key),),
-            timeout_s=min(self._timeout_s(timeout), _KEYED_PUBLISH_S_MAX),
-            rejection=_find_publish_error,
-        )
+        await publish_idempotently(self._connection, key, body, chosen, idempotency_key, self._timeout_s(timeout))
         return None
 
     async def publish_many(
-        self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
-    ) -> None:
+        self,
+        key: str,
+        bodies: Iterable[Body],
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        **options: Unpack[PublishKeywords],
+    ) -> dict[int, Skipped] | None:
         """Return once all messages are fsynced on a majority of members.
 
         Args:
@@ -138,11 +139,15 @@ class BaseBroker(compat.BrokerAliases):
             bodies: The messages, in order.
             headers: The headers of each message.
             timeout: Seconds for the whole call.
+            options: The options of each message; see `PublishKeywords`.
+
+        Returns:
+            None, or the names of the queues that skipped a message, by the index of the message.
 
         Raises:
             BatchPublishError: some were not confirmed. `errors` has the error of each, by its index.
         """
-        await self._publisher.publish_many(key, bodies, headers, timeout=timeout)
+        return await self._publisher.publish_many(key, bodies, headers, timeout=timeout, **options)
 
     def publisher(self) -> "SendingPublisher":
         """Return a publisher that does not wait for each confirm: `async with broker.publisher() as orders`."""
@@ -318,16 +323,6 @@ class SendingPublisher(Publisher):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
-
-
-def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
-    """Return the error that a stream would raise for a rejected message, or None if the call itself failed."""
-    reason, text = read_reason(error), error.details() or ""
-    if is_too_large(error):
-        return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
-    if reason.startswith("QUEUE_") or not (reason in ("", NO_SESSION) or is_retryable(error)):
-        return PublishError(text, reason, retryable=is_retryable(error))
-    return None
 
 
 _closing: set["asyncio.Task[None]"] = set()  # the event loop holds only weak references to tasks

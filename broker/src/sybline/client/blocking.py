@@ -6,6 +6,7 @@ concurrent publishes are batched.
 
 import atexit
 import warnings
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
@@ -16,10 +17,11 @@ from sybline.client import compat, forks
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
 from sybline.client.errors import BrokerError, ClosedError
-from sybline.client.frame import MESSAGE_COST
+from sybline.client.frame import MESSAGE_COST, Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
+from sybline.client.publish_options import PublishKeywords, PublishOptions, read_options
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.queue_options import QueueKeywords, QueueOptions
@@ -38,18 +40,25 @@ class BlockingPublisher:
         self._broker = broker  # keeps the broker from being collected, which would close it
         self._handed_bytes = 0  # since the last backpressure check
 
-    def send(self, key: str, body: Body, headers: Headers = NO_HEADERS) -> None:
+    @property
+    def skipped(self) -> Counter[str]:
+        """How many of the confirmed messages each full queue has skipped, by the name of the queue."""
+        return self._publisher.skipped.copy()
+
+    def send(self, key: str, body: Body, headers: Headers = NO_HEADERS, **options: Unpack[PublishKeywords]) -> None:
         """Publish a message without waiting for its confirm. This blocks only while the buffer is full.
 
         If the message fails later, `flush` or `close` raises the error.
 
         Args:
             key: The routing key.
-            body: At least one byte, and at most the cluster's `limits.body_bytes_max`.
+            body: At most the cluster's `limits.body_bytes_max`.
             headers: A mapping of names to strings or bytes.
+            options: Exchange, delay, TTL and so on; see `PublishKeywords`.
         """
         if self._publisher.is_closed:
             raise ClosedError("the publisher is closed")
+        chosen = read_options(options) if options else None
         if type(body) is not bytes:
             body = to_bytes(body)  # here, because the program may change its buffer before the loop reads it
         if self._handed_bytes >= HANDED_BYTES_MAX:
@@ -57,7 +66,7 @@ class BlockingPublisher:
             self._handed_bytes = 0
         self._handed_bytes += len(body) + MESSAGE_COST
         headers = dict(headers) if headers else NO_HEADERS  # likewise
-        self._loop.call(partial(_put, self._publisher, key, body, headers))
+        self._loop.call(partial(_put, self._publisher, key, body, headers, chosen))
 
     def flush(self, *, timeout: float | None = None) -> None:
         """Wait until all messages sent so far are confirmed, or raise the first error since the last call.
@@ -79,9 +88,9 @@ class BlockingPublisher:
         self.close()
 
 
-def _put(publisher: Publisher, key: str, body: bytes, headers: Headers) -> None:
+def _put(publisher: Publisher, key: str, body: bytes, headers: Headers, options: PublishOptions | None) -> None:
     try:
-        publisher.put(key, body, headers)
+        publisher.put(key, body, headers, options)
     except (BrokerError, TypeError) as error:
         publisher.keep_error(error)
 
@@ -214,16 +223,25 @@ class BlockingBroker(compat.BrokerAliases):
         *,
         timeout: float | None = None,
         idempotency_key: str | None = None,
-    ) -> None:
+        **options: Unpack[PublishKeywords],
+    ) -> Skipped | None:
         """Return once the message is fsynced on a majority of members, or raise as `Broker.publish` does."""
         runtime = self._runtime
-        runtime.loop.run(runtime.broker.publish, key, body, headers, timeout=timeout, idempotency_key=idempotency_key)
+        return runtime.loop.run(
+            runtime.broker.publish, key, body, headers, timeout=timeout, idempotency_key=idempotency_key, **options
+        )
 
     def publish_many(
-        self, key: str, bodies: Iterable[Body], headers: Headers = NO_HEADERS, *, timeout: float | None = None
-    ) -> None:
+        self,
+        key: str,
+        bodies: Iterable[Body],
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        **options: Unpack[PublishKeywords],
+    ) -> dict[int, Skipped] | None:
         """Return once all messages are fsynced on a majority of members, or raise as `Broker.publish_many` does."""
-        self._loop.run(self._here.publish_many, key, to_batch(bodies), headers, timeout=timeout)
+        return self._loop.run(self._here.publish_many, key, to_batch(bodies), headers, timeout=timeout, **options)
 
     def publisher(self) -> BlockingPublisher:
         """Return a publisher that does not wait for each confirm: `with broker.publisher() as orders`."""

@@ -34,6 +34,7 @@ class ConsumeStream:
         self._acked_messages = 0
         self.is_open = False
         self.has_delivered = False  # Whether it has delivered a message.
+        self.has_groups = False  # The next message of a group waits for the ack of this one, so acks must not linger.
         self.done: list[int] = []
         self.returned: list[int] = []
         self.delays_ms: dict[int, int] = {}  # Of nacked messages.
@@ -104,7 +105,7 @@ class ConsumeStream:
                 request = pb.ConsumeRequest(
                     credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
                 )
-                request.awaits_answer = is_awaited
+                request.awaits_answer = is_awaited or (self.has_groups and messages > 0)
                 if self._counts_bytes:
                     request.credit_bytes, self.acked_bytes = self.acked_bytes, 0
                 if delays_ms:

@@ -9,17 +9,23 @@ from sybline.client.headers import NO_HEADERS, Headers, decode_headers
 from sybline.v1 import streams_pb2 as pb
 
 
-class DeadLetter(NamedTuple):
-    """Why a message is in a dead-letter queue.
+class Death(NamedTuple):
+    """How often a queue has dead-lettered a message for one reason.
 
     Attributes:
-        queue: The source queue.
-        reason: `delivery_limit` if it reached `max_attempts`, or `discarded` if a consumer rejected it.
-        failures: The number of failed attempts in the source queue.
-        first_failed_at: When the first attempt failed, or None if none did.
-        last_failed_at: When it last failed or was rejected.
+        queue: The queue that the message left.
+        reason: As in `DeadLetter`.
+        count: How often that happened.
+        at: When it last happened.
     """
 
+    queue: str
+    reason: str
+    count: int  # type: ignore[assignment]  # hides the method of tuple
+    at: datetime
+
+
+class _DeadLetterFields(NamedTuple):
     queue: str
     reason: str
     failures: int
@@ -27,9 +33,27 @@ class DeadLetter(NamedTuple):
     last_failed_at: datetime | None
 
 
-# Headers, failed attempts, deliveries, publish time in ms, and dead-letter info. This is a plain tuple for speed,
-# because each message may have its own.
-DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None]
+class DeadLetter(_DeadLetterFields):
+    """Why a message was dead-lettered.
+
+    Attributes:
+        queue: The source queue.
+        reason: `delivery_limit` if it reached `max_attempts`, `discarded` if a consumer rejected it, `expired` if its
+            TTL passed, or `overflow` if a full queue dropped it.
+        failures: The number of failed attempts in the source queue.
+        first_failed_at: When the first attempt failed, or None if none did.
+        last_failed_at: When it last failed, or was rejected, expired or dropped.
+        deaths: Every dead-lettering of the message, the latest first.
+    """
+
+    deaths: tuple[Death, ...] = ()  # Not a field of the tuple, because released programs may unpack that.
+
+
+# Exchange, routing key, priority and group.
+_Envelope: TypeAlias = tuple[str, str, int, str]
+# Headers, failed attempts, deliveries, publish time in ms, dead-letter info, and envelope. These are plain tuples for
+# speed, because each message may have its own.
+DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None, _Envelope]
 
 
 class Delivered(MessageAliases):
@@ -75,8 +99,28 @@ class Delivered(MessageAliases):
         """Why the message was dead-lettered, or None if it was not."""
         return self._facts[4]
 
+    @property
+    def exchange(self) -> str:
+        """The exchange that the message was published to, or "" for the default exchange."""
+        return self._facts[5][0]
 
-def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
+    @property
+    def routing_key(self) -> str:
+        """The routing key that the message was published with. Members of release 0.2.0 report the queue's name."""
+        return self._facts[5][1]
+
+    @property
+    def priority(self) -> int:
+        """The priority that the message was published with."""
+        return self._facts[5][2]
+
+    @property
+    def group(self) -> str:
+        """The ordering group of the message, or "" if it has none."""
+        return self._facts[5][3]
+
+
+def read_rows(response: pb.ConsumeResponse, queue: str) -> Iterator[tuple[int, int, int, DeliveryInfo]]:
     """Yield the rows of a response: first message id, number of messages, size of each, and their metadata."""
     ids = response.ids
     none = [0] * len(ids)
@@ -88,16 +132,29 @@ def read_rows(response: pb.ConsumeResponse) -> Iterator[tuple[int, int, int, Del
         response.deliveries or [1] * len(ids),
         response.published_ms or none,
         map(letters.__getitem__, response.dead_letter_numbers or none),
+        _read_envelopes(response, queue, none),
         strict=True,
     )
     return zip(ids, response.counts, response.sizes, info, strict=True)
+
+
+def _read_envelopes(response: pb.ConsumeResponse, queue: str, none: list[int]) -> list[_Envelope]:
+    envelopes = [(each.exchange, each.routing_key, 0, "") for each in response.destinations] or [("", queue, 0, "")]
+    numbers = response.destination_numbers
+    rows = list(map(envelopes.__getitem__, numbers)) if numbers else envelopes[:1] * len(none)
+    if not (response.priorities or response.groups):
+        return rows
+    marks = zip(rows, response.priorities or none, response.groups or [""] * len(none), strict=True)
+    return [(row[0], row[1], priority, group) for row, priority, group in marks]
 
 
 def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | None:
     if not letter.queue:
         return None
     first, last = (time_of(at_ms) if at_ms else None for at_ms in (letter.first_failed_ms, letter.last_failed_ms))
-    return DeadLetter(letter.queue, letter.reason, letter.failures, first, last)
+    read = DeadLetter(letter.queue, letter.reason, letter.failures, first, last)
+    read.deaths = tuple(Death(each.queue, each.reason, each.count, time_of(each.at_ms)) for each in letter.deaths)
+    return read
 
 
 def time_of(at_ms: int) -> datetime:

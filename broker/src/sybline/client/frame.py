@@ -2,21 +2,37 @@
 
 import asyncio
 import math
-from collections.abc import Container
+from collections.abc import Container, Iterator, Sequence
 from itertools import repeat
-from typing import Final
+from typing import Final, TypeAlias
 
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
+from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
 MESSAGE_COST: Final = 16
 _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
+NO_ROUTE: Final = ("KEY_NOT_FOUND", "UNROUTABLE")  # The rejections that `mandatory=False` ignores.
+_OPTION_COLUMNS: Final = {
+    "delays_ms": "delay_ms",
+    "deliver_at_ms": "deliver_at_ms",
+    "ttls_ms": "ttl_ms",
+    "priorities": "priority",
+    "groups": "group",
+}
+
+Skipped: TypeAlias = tuple[str, ...]  # The queues that skipped a message because they were full.
+Confirm: TypeAlias = "asyncio.Future[Skipped | None]"
 
 
 class Frame:
-    """A batch of messages that is sent as one request."""
+    """A batch of messages that is sent as one request.
+
+    A frame is extended if a message needs members of release 0.3.0, because it has options or an empty body. Such a
+    frame names its routing keys in `destinations`, which makes older members reject it.
+    """
 
     __slots__ = (
         "bodies",
@@ -24,27 +40,32 @@ class Frame:
         "header_numbers",
         "headers",
         "is_done",
+        "is_extended",
         "key",
         "keys",
         "runs",
         "sequence",
         "size",
         "waiting",
+        "writes",
     )
 
     def __init__(self) -> None:
         self.sequence = 0  # The sequence number of the first message, once the frame is sent.
+        self.writes = 0  # How many streams it was written to.
         self.is_done = False  # Every message has an outcome, which may be a timeout.
         self.deadline_s = math.inf  # Applies to the messages that no caller awaits.
-        self.waiting: list[tuple[int, asyncio.Future[None], float]] = []  # index in the frame, outcome, deadline
+        self.waiting: list[tuple[int, Confirm, float]] = []  # index in the frame, outcome, deadline
         self._clear()
 
     def _clear(self) -> None:
         self.size = 0
         self.bodies: list[bytes] = []
-        self.runs: list[tuple[int, int, int]] = []  # first message, number of the key, number of the headers
-        self.key: str | None = None  # The last message's key, if it has no headers. This enables the fast path.
-        self.keys: dict[str, int] = {}
+        self.is_extended = False
+        # The first message, the number of the key, the number of the headers, and the options.
+        self.runs: list[tuple[int, int, int, PublishOptions]] = []
+        self.key: str | None = None  # The key for which the next plain message may take the fast path.
+        self.keys: dict[str | tuple[str, str], int] = {}  # A routing key, or an exchange and a routing key.
         self.headers: list[EncodedHeaders] = []  # Each distinct set once. The number 0 means no headers.
         self.header_numbers: dict[object, int] = {}  # by the items of the set
 
@@ -53,13 +74,16 @@ class Frame:
         """Return whether it has messages for which no caller waits."""
         return len(self.waiting) < len(self.bodies)
 
-    def add(self, key: str, body: bytes, headers: EncodedHeaders | None) -> None:
+    def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:
         """Append a message."""
-        key_number = self.keys.setdefault(key, len(self.keys))
+        is_plain = options is DEFAULT_OPTIONS
+        if not body or (not is_plain and options.is_extended):
+            self.is_extended = True
+        key_number = self.keys.setdefault((options.exchange, key) if options.exchange else key, len(self.keys))
         header_number = 0 if headers is None else self._number_of(headers)
-        if not self.runs or self.runs[-1][1:] != (key_number, header_number):
-            self.runs.append((len(self.bodies), key_number, header_number))
-        self.key = None if header_number else key
+        if not self.runs or self.runs[-1][1:] != (key_number, header_number, options):
+            self.runs.append((len(self.bodies), key_number, header_number, options))
+        self.key = key if is_plain and not (header_number or self.is_extended) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
 
@@ -78,8 +102,8 @@ class Frame:
         row_sizes: list[int] = []
         key_numbers: list[int] = []
         header_numbers: list[int] = []
-        ends = [*(start for start, _, _ in self.runs[1:]), len(sizes)]
-        for (start, key_number, header_number), end in zip(self.runs, ends, strict=True):
+        row_options: list[PublishOptions] = []
+        for (start, key_number, header_number, options), end in zip(self.runs, self._run_ends(), strict=True):
             of_run, rows = sizes[start:end], 1
             if of_run.count(of_run[0]) == len(of_run):
                 counts.append(len(of_run))
@@ -90,13 +114,13 @@ class Frame:
                 row_sizes += of_run
             key_numbers += repeat(key_number, rows)
             header_numbers += repeat(header_number, rows)
-        request = pb.PublishRequest(
-            producer=producer,
-            sequence=self.sequence,
-            routing_keys=self.keys,
-            counts=counts,
-            sizes=row_sizes,
-        )
+            if self.is_extended:
+                row_options += repeat(options, rows)
+        request = pb.PublishRequest(producer=producer, sequence=self.sequence, counts=counts, sizes=row_sizes)
+        if self.is_extended:
+            self._extend(request, row_options)
+        else:
+            request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # only extended frames have exchanges
         if len(self.keys) > 1:
             request.key_numbers.extend(key_numbers)
         if self.headers:
@@ -104,23 +128,63 @@ class Frame:
             request.headers.extend((pb.Headers(), *(each.message for each in self.headers)))
         return _BODIES.encode(request, self.bodies)
 
-    def settle(self, refusals: list[pb.PublishRefusal]) -> PublishError | None:
-        """Resolve the callers' futures, and return the first error of a message that no caller awaits."""
+    def _run_ends(self) -> list[int]:
+        return [*(run[0] for run in self.runs[1:]), len(self.bodies)]
+
+    def _extend(self, request: pb.PublishRequest, row_options: Sequence[PublishOptions]) -> None:
+        for exchange, key in self._destinations():
+            request.destinations.add(exchange=exchange, routing_key=key)
+        columns = dict(zip(PublishOptions._fields, zip(*row_options, strict=True), strict=True))
+        for column, option in _OPTION_COLUMNS.items():
+            if any(columns[option]):
+                getattr(request, column).extend(columns[option])
+
+    def _destinations(self) -> list[tuple[str, str]]:
+        return [("", key) if isinstance(key, str) else key for key in self.keys]
+
+    def settle(
+        self, refusals: Sequence[pb.PublishRefusal], skips: Sequence[pb.PublishSkip]
+    ) -> tuple[PublishError | None, list[str]]:
+        """Resolve the callers' futures from the response that confirms this frame.
+
+        Returns:
+            For the messages that no caller awaits: the first error, and the name of a queue for each skip.
+        """
         self.is_done = True
-        errors = {
-            index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
-            for refusal in refusals
-            for index in range(refusal.sequence - self.sequence, refusal.sequence - self.sequence + refusal.count)
-        }
+        errors = self._read_errors(refusals) if refusals else {}
+        skipped: dict[int, Skipped] = {}
+        for skip in skips:
+            for index in self._indexes(skip):
+                skipped[index] = (*skipped.get(index, ()), skip.queue)
         for index, future, _ in self.waiting:
             error = errors.pop(index, None) if errors else None
+            queues = skipped.pop(index, None) if skipped else None
             if future.done():
                 continue
             if error is None:
-                future.set_result(None)
+                future.set_result(queues)
             else:
                 future.set_exception(error)
-        return next(iter(errors.values()), None)
+        return next(iter(errors.values()), None), [queue for queues in skipped.values() for queue in queues]
+
+    def _indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
+        """Return the indexes of those messages of a range that belong to this frame."""
+        first = messages.sequence - self.sequence
+        return range(max(0, first), min(first + messages.count, len(self.bodies)))
+
+    def _read_errors(self, refusals: Sequence[pb.PublishRefusal]) -> dict[int, PublishError]:
+        optional = set(self._optional_indexes())
+        return {
+            index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
+            for refusal in refusals
+            for index in self._indexes(refusal)
+            if not (index in optional and refusal.reason in NO_ROUTE)
+        }
+
+    def _optional_indexes(self) -> Iterator[int]:
+        for (start, _, _, options), end in zip(self.runs, self._run_ends(), strict=True):
+            if not options.mandatory:
+                yield from range(start, end)
 
     def fail(self, error: BrokerError) -> bool:
         """Fail all messages. Return whether that concerns one for which no caller waits."""
@@ -157,13 +221,13 @@ class Frame:
         return min(deadlines, default=None)
 
     def _remove(self, indexes: Container[int]) -> None:
-        bodies, runs, keys, headers = self.bodies, self.runs, list(self.keys), [None, *self.headers]
-        ends = [*(start for start, _, _ in runs[1:]), len(bodies)]
+        bodies, runs, keys, headers = self.bodies, self.runs, self._destinations(), [None, *self.headers]
+        ends = self._run_ends()
         self._clear()
         moved = {}
-        for (start, key_number, header_number), end in zip(runs, ends, strict=True):
+        for (start, key_number, header_number, options), end in zip(runs, ends, strict=True):
             for index in range(start, end):
                 if index not in indexes:
                     moved[index] = len(self.bodies)
-                    self.add(keys[key_number], bodies[index], headers[header_number])
+                    self.add(keys[key_number][1], bodies[index], headers[header_number], options)
         self.waiting = [(moved[index], future, ends_s) for index, future, ends_s in self.waiting if index in moved]

@@ -26,8 +26,6 @@ def to_batch(bodies: Iterable[Body]) -> list[bytes]:
 def check_size(body_bytes: int, header_bytes: int = 0) -> int:
     """Return the size of a message, or reject one that no cluster accepts. Members apply the cluster's own limit."""
     size = body_bytes + header_bytes
-    if not body_bytes:
-        raise PublishError("a body must have at least 1 byte", "INVALID_ARGUMENT")
     if size > limits.BODY_BYTES_MAX:
         text = (
             f"message of {size} bytes exceeds the highest limit that a cluster can have, {limits.BODY_BYTES_MAX} bytes"
@@ -45,15 +43,15 @@ def check_idempotency_key(key: str) -> None:
         raise ValueError(f"idempotency_key must be 1 to {most} printable ASCII characters without spaces")
 
 
-def check_key(key: str) -> None:
-    """Raise an error if this is not a valid routing key."""
+def check_key(key: str, exchange: str = "") -> None:
+    """Raise an error if this is not a valid routing key. It may be empty only for a named exchange."""
     if not isinstance(key, str):
         raise TypeError(f"a routing key must be a string, not {type(key).__name__}")
     try:
         size = len(key.encode())
     except UnicodeEncodeError as error:
         raise PublishError(f"a routing key must be text: {key!a}", "INVALID_ARGUMENT") from error
-    if not 0 < size <= limits.QUEUE_NAME_BYTES_MAX:
-        raise PublishError(
-            f"a routing key has 1 to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}", "INVALID_ARGUMENT"
-        )
+    least = 0 if exchange else 1
+    if not least <= size <= limits.QUEUE_NAME_BYTES_MAX:
+        text = f"a routing key has {least} to {limits.QUEUE_NAME_BYTES_MAX} bytes, not {size}"
+        raise PublishError(text, "INVALID_ARGUMENT")

@@ -6,6 +6,7 @@ redelivered; see `Message.is_lost`.
 """
 
 import asyncio
+import secrets
 from collections import deque
 from contextlib import suppress
 from functools import partial
@@ -45,6 +46,7 @@ class Subscription:
         self._prefetch_bytes = prefetch_bytes
         self._connection = connection
         self.queue = queue
+        self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self._prefetch = Prefetch(prefetch)
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
@@ -233,7 +235,9 @@ class Subscription:
         )
         call = open_stream(metadata=session.metadata)
         stream.is_open = self._has_served = True
-        first = pb.ConsumeRequest(queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes)
+        first = pb.ConsumeRequest(
+            queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes, subscription=self._name
+        )
         try:
             await run_duplex(
                 call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch)
@@ -261,13 +265,15 @@ class Subscription:
     def _take(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
         now_s = asyncio.get_running_loop().time()
-        for first, count, size, info in read_rows(response):
+        for first, count, size, info in read_rows(response, self.queue):
             for number in range(first, first + count):
                 self.messages.append(Message(stream, number, bodies[at : at + size], info))
                 at += size
             stream.unacked += count
             self._prefetch.on_delivery(count, now_s)
         stream.has_delivered = True
+        if response.groups:
+            stream.has_groups = True
         self._wakeup.set()
 
 

@@ -1,0 +1,128 @@
+"""The options of a publish: their names, their ranges, and their form on the wire."""
+
+import math
+from datetime import UTC, datetime, timedelta
+from typing import Final, NamedTuple, TypeAlias, TypedDict
+
+from sybline import limits
+from sybline.clock import SystemClock
+
+Duration: TypeAlias = float | timedelta  # A number is in seconds.
+_DAY_MS: Final = 24 * 3_600 * 1000
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+class PublishKeywords(TypedDict, total=False):
+    """The keyword arguments that every publish method accepts.
+
+    Attributes:
+        exchange: The exchange that routes the message. Default: the routing keys of the queues.
+        delay: Seconds or a timedelta until the message is ready for consumers, up to 30 days.
+        deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
+        ttl: Seconds or a timedelta after which the message expires, counted from when it is ready.
+        priority: From 0 to 255; higher is delivered first. A queue caps it at its `max_priority`.
+        group: Messages of one group are delivered one at a time, in order. At most 255 bytes.
+        mandatory: Whether it is an error if no queue is bound to the routing key. Default: True.
+    """
+
+    exchange: str
+    delay: Duration | None
+    deliver_at: datetime | None
+    ttl: Duration | None
+    priority: int
+    group: str
+    mandatory: bool
+
+
+class PublishOptions(NamedTuple):
+    """The validated options of a message."""
+
+    exchange: str = ""
+    delay_ms: int = 0
+    deliver_at_ms: int = 0
+    ttl_ms: int = 0
+    priority: int = 0
+    group: str = ""
+    mandatory: bool = True
+
+    @property
+    def is_extended(self) -> bool:
+        """Whether members of release 0.2.0 cannot honour them. `mandatory` concerns only the client."""
+        return any(self[:-1])
+
+
+DEFAULT_OPTIONS: Final = PublishOptions()
+_NAMES: Final = PublishKeywords.__optional_keys__
+
+
+def read_options(keywords: PublishKeywords) -> PublishOptions | None:
+    """Validate the options of a publish. Return None if all have their defaults.
+
+    Raises:
+        TypeError: an option is unknown, or has the wrong type.
+        ValueError: an option is out of range.
+    """
+    if not _NAMES.issuperset(keywords):
+        unknown, known = min(keywords.keys() - _NAMES), ", ".join(sorted(_NAMES))
+        raise TypeError(f"unexpected keyword argument {unknown!r}: the options of a publish are {known}")
+    delay, deliver_at, ttl = keywords.get("delay"), keywords.get("deliver_at"), keywords.get("ttl")
+    if delay is not None and deliver_at is not None:
+        raise ValueError("pass either delay or deliver_at, not both")
+    mandatory = keywords.get("mandatory", True)
+    if not isinstance(mandatory, bool):
+        raise TypeError(f"mandatory must be True or False, not {type(mandatory).__name__}")
+    options = PublishOptions(
+        _read_name("exchange", keywords.get("exchange", ""), limits.QUEUE_NAME_BYTES_MAX),
+        0 if delay is None else read_duration_ms("delay", delay, limits.DELAY_MS_MAX, may_be_zero=True),
+        0 if deliver_at is None else _read_deliver_at_ms(deliver_at),
+        0 if ttl is None else read_duration_ms("ttl", ttl, limits.TTL_MS_MAX, may_be_zero=False),
+        _read_priority(keywords.get("priority", 0)),
+        _read_name("group", keywords.get("group", ""), limits.GROUP_BYTES_MAX),
+        mandatory,
+    )
+    return None if options == DEFAULT_OPTIONS else options
+
+
+def read_duration_ms(name: str, duration: Duration, most_ms: int, *, may_be_zero: bool) -> int:
+    """Convert a duration to milliseconds. It is rounded up, so that nothing happens early."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, not {type(duration).__name__}")
+    if not 0 <= seconds <= most_ms / 1000 or not (seconds or may_be_zero):  # also NaN
+        least = "from 0 to" if may_be_zero else "more than 0 and at most"
+        raise ValueError(f"{name} must be {least} {most_ms // 1000} seconds ({most_ms // _DAY_MS} days), not {seconds}")
+    # Without `round`, the binary error of a number such as 4.03 would add a millisecond.
+    return max(1, math.ceil(round(seconds * 1000, 3))) if seconds else 0
+
+
+def _read_deliver_at_ms(at: datetime) -> int:
+    if not isinstance(at, datetime):
+        raise TypeError(f"deliver_at must be a datetime, not {type(at).__name__}")
+    if at.utcoffset() is None:
+        raise ValueError(f"deliver_at must have a time zone, as datetime.now(UTC) has, but {at.isoformat()} has none")
+    at_ms = -((_EPOCH - at) // timedelta(milliseconds=1))  # rounded up
+    # Members check this too, but they reject all messages of the frame with that routing key.
+    if at_ms - SystemClock().wall_ms() > limits.DELAY_MS_MAX + 1:
+        days = limits.DELAY_MS_MAX // _DAY_MS
+        raise ValueError(f"deliver_at must be at most {days} days from now, not {at.isoformat()}")
+    return max(0, at_ms)
+
+
+def _read_priority(priority: int) -> int:
+    if isinstance(priority, bool) or not isinstance(priority, int):
+        raise TypeError(f"priority must be an integer, not {type(priority).__name__}")
+    if not 0 <= priority <= limits.PRIORITY_MAX:
+        raise ValueError(f"priority must be from 0 to {limits.PRIORITY_MAX}, not {priority}")
+    return priority
+
+
+def _read_name(option: str, name: str, bytes_max: int) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"{option} must be a string, not {type(name).__name__}")
+    try:
+        size = len(name.encode())
+    except UnicodeEncodeError:
+        raise ValueError(f"{option} must be valid Unicode text, not {name!a}") from None
+    if size > bytes_max:
+        raise ValueError(f"{option} must have at most {bytes_max} bytes, not {size}")
+    return name

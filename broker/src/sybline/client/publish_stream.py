@@ -1,0 +1,334 @@
+"""The publish stream: it sends frames in order, and settles them when they are confirmed, rejected or overdue.
+
+After a stream breaks, unconfirmed frames are resent on the next one. Members deduplicate them by producer id and
+sequence number.
+
+Each message has a deadline. One timer serves all of them, because a timer per message would slow publishing down.
+"""
+
+import asyncio
+import math
+import secrets
+from collections import Counter, deque
+from contextlib import suppress
+from typing import Any, Final
+
+import grpc
+
+from sybline import limits
+from sybline.client.connection import PAUSE_S, Connection, SessionChannel
+from sybline.client.errors import (
+    AccessError,
+    BrokerError,
+    ClosedError,
+    PublishError,
+    UnavailableError,
+    is_too_large,
+    read_reason,
+)
+from sybline.client.frame import MESSAGE_COST, Frame
+from sybline.client.status import log
+from sybline.client.streams import run_duplex
+from sybline.client.timeouts import Alarm, wait_limit_s
+from sybline.v1 import streams_pb2 as pb
+
+FRAME_MESSAGES_MAX: Final = 4_000
+FRAMES_IN_FLIGHT_MAX: Final = 8
+HALVES_FROM: Final = 1_000  # With fewer unconfirmed messages, one frame is faster than two.
+SKIPPING_QUEUES_MAX: Final = 1_000  # `skipped` counts the skips of further queues under the name "".
+_PATH: Final = "/sybline.v1.Streams/Publish"
+_TOO_OLD: Final = "MEMBERS_TOO_OLD"
+_NO_ROUTING_KEYS: Final = "there is no routing key of number"  # How release 0.2.0 rejects an extended frame.
+
+
+class PublishStream:
+    """The unconfirmed frames of a publisher, and the task that sends them."""
+
+    def __init__(self, connection: Connection, timeout: float) -> None:
+        self._connection = connection
+        self._timeout = timeout
+        self._limit_s = wait_limit_s(None, timeout)
+        self._producer = secrets.token_bytes(16)
+        self._next = 1  # The next sequence number.
+        self._open = Frame()  # The frame that accepts new messages.
+        self._full: deque[Frame] = deque()
+        self._sent: deque[Frame] = deque()
+        self._bytes = 0  # of all frames but the open one
+        self._frame_messages = FRAME_MESSAGES_MAX  # A frame is sent once it has this many messages.
+        self._error: Exception | None = None  # The first error of a message that no caller awaited.
+        self._may_send = asyncio.Event()
+        self._progress = asyncio.Event()  # Set and replaced whenever messages are confirmed or fail.
+        self._alarm = Alarm(self._expire)
+        self._task: asyncio.Task[None] | None = None
+        self._call: Any = None  # of the open stream
+        # Until an extended frame is confirmed, members may end the stream for one. So it has no plain messages, and
+        # is sent alone.
+        self._takes_extended = False
+        self.skipped: Counter[str] = Counter()  # Of the messages that no caller awaited, by queue.
+
+    # --- frames ---
+    def _begin_frame(self, frame: Frame) -> None:
+        self._connection.check_process()
+        frame.deadline_s = self._connection.loop().time() + self._limit_s
+        if frame.deadline_s < self._alarm.at_s:
+            self._alarm.set(frame.deadline_s)
+        if self._task is None:
+            self._task = asyncio.create_task(self._run())
+            self._task.add_done_callback(self._ended)
+
+    def _frames(self) -> list[Frame]:
+        """Return all frames that have messages, in order."""
+        return [*self._sent, *self._full, *([self._open] if self._open.bodies else [])]
+
+    def _seal_frame(self) -> None:
+        """Queue the open frame for sending."""
+        self._full.append(self._close_open())
+        self._may_send.set()
+
+    def _close_open(self) -> Frame:
+        """Replace the open frame with an empty one, and return it."""
+        frame, self._open = self._open, Frame()
+        self._bytes += frame.size
+        return frame
+
+    def _take_frame(self) -> Frame | None:
+        """Return the next frame to send, or None if there is none or it must wait for a confirm."""
+        if self._full and len(self._sent) < FRAMES_IN_FLIGHT_MAX:
+            if self._sent and (self._goes_alone(self._full[0]) or self._goes_alone(self._sent[0])):
+                return None
+            frame = self._full.popleft()
+        elif self._open.bodies and not self._sent:
+            frame = self._close_open()
+        else:
+            return None
+        self._number(frame)
+        self._sent.append(frame)
+        return frame
+
+    def _goes_alone(self, frame: Frame) -> bool:
+        """Return whether a member may end the stream for this frame, which must then affect no other frame."""
+        return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
+
+    def _number(self, frame: Frame) -> None:
+        frame.sequence = self._next
+        self._next += len(frame.bodies)
+
+    def _confirm(self, response: pb.PublishResponse) -> None:
+        refusals, skips = response.refusals[:], response.skips[:]
+        self._frame_messages = self._choose_frame_messages()
+        while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
+            frame = self._sent.popleft()
+            self._bytes -= frame.size
+            self._takes_extended |= frame.is_extended
+            error, skipping = frame.settle(refusals, skips)
+            if error is not None:
+                self.keep_error(error)
+            for queue in skipping:
+                self.skipped[queue if queue in self.skipped or len(self.skipped) < SKIPPING_QUEUES_MAX else ""] += 1
+        self._connection.status.note_success()
+        self._notify_progress()
+        self._may_send.set()
+
+    def _choose_frame_messages(self) -> int:
+        """Return half the messages in flight, so that members store one half while the program produces the other."""
+        in_flight = sum(len(frame.bodies) for frame in self._sent)
+        return FRAME_MESSAGES_MAX if in_flight < HALVES_FROM else min(in_flight // 2, FRAME_MESSAGES_MAX)
+
+    def _notify_progress(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    # --- failures ---
+    def keep_error(self, error: Exception) -> None:
+        """Keep the error of a message that no caller waits for. It is logged too, because `flush` may never come."""
+        if self._error is None:
+            self._error = error
+            log.warning("a message passed to send() was not confirmed: %s", error)
+
+    def _timed_out(self, *, is_sent: bool) -> UnavailableError:
+        why = self._connection.status.last_failure
+        if is_sent:
+            text = f"no member confirmed it in time, whether the message is stored is unknown: {why}"
+            return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
+        text = f"the message could not be sent in time, and is not stored: {why}"
+        return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
+
+    def _expire(self, now_s: float) -> None:
+        """Fail the messages whose deadline has passed, and set the timer for the next deadline."""
+        if self._open.bodies and self._open.deadline_s <= now_s:
+            self._seal_frame()  # so that later messages get a frame with a deadline of its own
+        for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
+            error = self._timed_out(is_sent=is_sent)
+            for frame in frames:
+                if frame.bodies and frame.expire(now_s, error, is_sent=is_sent):
+                    self.keep_error(error)
+        self._full = deque(frame for frame in self._full if frame.bodies)
+        if not self._open.bodies:
+            self._open = Frame()
+        # Sent frames are dropped only together: under a new producer id, the others could be stored twice.
+        if self._sent and all(frame.is_done for frame in self._sent):
+            self._drop_sent()
+            if self._call is not None:
+                self._call.cancel()  # the member may be frozen; the next stream goes to another one
+        self._bytes = sum(frame.size for frame in (*self._sent, *self._full))
+        deadlines = (frame.next_deadline_s(now_s) for frame in self._frames())
+        self._alarm.set(min(filter(None, deadlines), default=math.inf))
+        self._notify_progress()
+
+    def _fail_sent(self, error: BrokerError) -> None:
+        for frame in self._sent:
+            self._bytes -= frame.size
+            if frame.fail(error):
+                self.keep_error(error)
+        self._drop_sent()
+        self._notify_progress()
+
+    def _fail_extended(self, why: str) -> None:
+        """Fail the extended frame that a member has rejected, and those that wait and would be rejected too."""
+        text = f"publish options and empty bodies need release 0.3.0 on all members, so finish the upgrade first: {why}"
+        error = PublishError(text, _TOO_OLD, retryable=True)
+        # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.
+        is_unknown = self._sent[0].writes > 1
+        self._fail_sent(_after_sending(BrokerError(text, _TOO_OLD)) if is_unknown else error)
+        if self._open.is_extended:
+            self._seal_frame()
+        for frame in self._full:
+            if frame.is_extended:
+                self._bytes -= frame.size
+                if frame.fail(error):
+                    self.keep_error(error)
+        self._full = deque(frame for frame in self._full if not frame.is_extended)
+
+    def _drop_sent(self) -> None:
+        self._sent.clear()
+        self._reset_producer()  # members may have some of the messages under these numbers
+
+    def _fail_all(self, error: BrokerError, *, if_sent: BrokerError) -> None:
+        self._fail_sent(if_sent)
+        for frame in (*self._full, self._close_open()):
+            if frame.fail(error):
+                self.keep_error(error)
+        self._full.clear()
+        self._bytes = 0
+        self._may_send.clear()
+        self._alarm.set(math.inf)
+
+    def _reset_producer(self) -> None:
+        """Switch to a new producer id, and renumber the unconfirmed frames."""
+        self._producer, self._next = secrets.token_bytes(16), 1
+        for frame in self._sent:
+            self._number(frame)
+
+    def _ended(self, task: "asyncio.Task[None]") -> None:
+        """Fail all pending messages when the sending task ends: by `close`, with the event loop, or by a bug."""
+        self._task = None
+        error = BrokerError("the publisher failed", "INTERNAL", outcome_unknown=True)
+        if task.cancelled():
+            text = "the publisher was closed, whether the message is stored is unknown"
+            error = ClosedError(text, outcome_unknown=True)
+        else:
+            error.__cause__ = task.exception()
+        self._fail_all(error, if_sent=error)
+
+    # --- streams ---
+    async def _run(self) -> None:
+        """Keep a stream open while there is something to send. Only deadlines and definite errors end the attempts."""
+        pause_s = PAUSE_S[0]
+        while True:
+            while not self._frames():
+                pause_s = PAUSE_S[0]
+                self._may_send.clear()
+                await self._may_send.wait()
+            oldest = self._frames()[0]
+            try:
+                with suppress(UnavailableError):
+                    await self._serve(await self._connection.session(self._timeout))
+            except BrokerError as error:
+                self._fail_all(error, if_sent=_after_sending(error))
+            if oldest.is_done:
+                pause_s = PAUSE_S[0]
+            elif not self._timeout and pause_s > PAUSE_S[0]:  # the program wants no retries
+                self._fail_all(self._timed_out(is_sent=False), if_sent=self._timed_out(is_sent=True))
+            if self._frames():
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, PAUSE_S[1])
+
+    async def _serve(self, session: SessionChannel) -> None:
+        """Use one stream until it ends, and prepare for the next one.
+
+        Raises:
+            BrokerError: A new stream would fail too.
+        """
+        connection, producer = self._connection, self._producer
+        try:
+            await self._stream(session)
+        except grpc.aio.AioRpcError as error:
+            is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
+            if self._producer is not producer:  # `_expire` has abandoned the stream.
+                connection.status.note_lost(connection.address_of(session.channel), "a publish timed out")
+                connection.fail_over(session.channel)
+            elif error.code() is grpc.StatusCode.ABORTED:
+                # Members forget a producer that was silent for a day. They confirmed all earlier frames.
+                self._reset_producer()
+            elif self._sent and self._sent[0].is_extended and not self._takes_extended and _is_too_old(error):
+                self._fail_extended(_describe_too_old(error, connection.address_of(session.channel)))
+            elif is_rejected and self._sent and _is_oversized(self._sent[0]):
+                self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
+            elif self._frames() or read_reason(error):
+                connection.recover(session, error)
+            else:
+                connection.status.probe_soon()  # a proxy may have closed the idle stream
+        else:
+            connection.fail_over(session.channel)
+
+    async def _stream(self, session: SessionChannel) -> None:
+        open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
+            _PATH,
+            response_deserializer=pb.PublishResponse.FromString,
+        )
+        call = self._call = open_stream(metadata=session.metadata)
+        try:
+            await run_duplex(call, self._read(call, self._producer), self._write(call, self._producer))
+        finally:
+            self._call = None
+
+    async def _read(self, call: Any, producer: bytes) -> None:
+        while (response := await call.read()) is not grpc.aio.EOF:
+            if producer is self._producer:  # Otherwise the sequence numbers belong to dropped frames.
+                self._confirm(response)
+
+    async def _write(self, call: Any, producer: bytes) -> None:
+        await call.wait_for_connection()  # until then frames count as unsent, so their outcome stays known
+        for frame in list(self._sent):
+            frame.writes += 1
+            await call.write(frame.request(producer))
+        while producer is self._producer:
+            if (next_ := self._take_frame()) is not None:
+                next_.writes += 1
+                await call.write(next_.request(producer))
+            else:
+                self._may_send.clear()
+                await self._may_send.wait()
+
+
+def _is_oversized(frame: Frame) -> bool:
+    """Return whether a frame needs a raised body limit. It is sent alone: a member may end the stream for it."""
+    return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
+
+
+def _is_too_old(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether the stream ended because this member, or another one, does not know extended frames."""
+    reason = read_reason(error)
+    return reason == _TOO_OLD or (reason == "INVALID_ARGUMENT" and _NO_ROUTING_KEYS in (error.details() or ""))
+
+
+def _describe_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
+    return (error.details() or "") if read_reason(error) == _TOO_OLD else f"{address} runs an earlier release"
+
+
+def _after_sending(error: BrokerError) -> BrokerError:
+    """Return the error for messages that an earlier stream may have stored."""
+    text = f"whether the message is stored is unknown, and it cannot be sent again: {error}"
+    if isinstance(error, AccessError):
+        return UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
+    return type(error)(text, error.reason, outcome_unknown=True)
