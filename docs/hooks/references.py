@@ -13,7 +13,7 @@ import yaml
 from sybline import limits
 from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
-from sybline.queue_options import FIELDS
+from sybline.queue_options import LIMITS
 from sybline_operator.metrics import Metrics
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -141,7 +141,7 @@ def _queue_options() -> Iterator[str]:
                 f"the setting `{each.setting}`, initially {f'{each.default:,}' if each.default else 'no limit'}",
                 ", ".join(f"`{name}`" for name in (each.key, *each.flags[1:], each.python_alias) if name),
             )
-            for each in FIELDS
+            for each in LIMITS
         ),
     )
 

@@ -6,7 +6,7 @@ import pytest
 import yaml
 from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import FIELDS
+from sybline.queue_options import LIMITS
 from sybline.state_machine.actions import ENTITY_ACTIONS
 from sybline_operator.json_object import Json
 from sybline_operator.resource.definitions import read_crds
@@ -23,7 +23,7 @@ QUEUE, USER = (SCHEMAS[kind]["properties"]["spec"]["properties"] for kind in (QU
 
 
 def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
-    options = {to_camel(each.name): each for each in FIELDS}
+    options = {to_camel(each.name): each for each in LIMITS}
     assert set(QUEUE) == {"cluster", "name", *options, *(field.alias for field in QueueSpec.model_fields.values())}
     assert set(QUEUE["deadLetterQueue"]["properties"]) == {k for k, v in options.items() if v.applies_to_dead_letters}
     for name, option in options.items():

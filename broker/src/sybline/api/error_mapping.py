@@ -143,8 +143,9 @@ def _queue_exists(rejected: Rejected) -> CallError:
 
 
 def _value(what: str | int, value: str | int) -> str | int:
-    """Prepare a value for an error text. Only routing keys are client-supplied and need quoting."""
-    return value if what == "routingKey" or isinstance(value, int) else Word(value)
+    """Prepare a value for an error text. Only names are client-supplied and need quoting."""
+    is_name = what in ("routingKey", "dead_letter_exchange", "dead_letter_routing_key")
+    return value if is_name or isinstance(value, int) else Word(value)
 
 
 def _full_of(unit: str) -> _Mapper:
@@ -195,6 +196,17 @@ def _limit(rejected: Rejected) -> CallError:
 def _other_owner(rejected: Rejected) -> CallError:
     text = "{0} belongs to {1}" if rejected.values[0] else "{0} has no owner"
     return _text("FAILED_PRECONDITION", text)(rejected)
+
+
+def _naming_option(template: str) -> _Mapper:
+    """Return the mapper for a rejection whose subject is a queue, and whose value is one of its options."""
+
+    def build(rejected: Rejected) -> CallError:
+        (option,) = rejected.values
+        reason, facts = rejected.reason.name, {"field": option}
+        return call_error("FAILED_PRECONDITION", template, rejected.subject, Word(option), reason=reason, facts=facts)
+
+    return build
 
 
 def _internal(rejected: Rejected) -> CallError:
@@ -262,6 +274,9 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.USER_PROTECTED: _text(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
+    Reason.OPTION_FIXED: _naming_option("{1} of queue {0} cannot change; delete the queue, or create another one"),
+    Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
+    Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only to consume streams"),
     Reason.LIMIT: _limit,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal,

@@ -42,13 +42,13 @@ def check_queue_name(name: str, *, field: str = "queueName", dead_letter: bool =
     _check_name(name, "queue name", field, limits.QUEUE_NAME_BYTES_MAX - suffix_bytes)
 
 
-def check_routing_key(key: str, *, field: str = "routingKey") -> None:
-    """Check a routing key."""
+def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routingKey") -> None:
+    """Check a routing key. `what` is its name in the text."""
     if _PLAIN_NAME.fullmatch(key):
         return
     if not key:
         raise invalid(field, "routingKey cannot be empty")
-    _check_name(key, "routingKey", field, limits.QUEUE_NAME_BYTES_MAX)
+    _check_name(key, what, field, limits.QUEUE_NAME_BYTES_MAX)
 
 
 def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 import warnings
-from collections.abc import Awaitable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, NoReturn, Self, Unpack
@@ -12,8 +12,8 @@ from sybline.client import compat
 from sybline.client.access import Access
 from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection, OpenChannel
 from sybline.client.consumer import Consumer, check_prefetch
-from sybline.client.declarations import declare_queue, read_defaults
-from sybline.client.errors import BrokerError
+from sybline.client.declarations import OPTION_METHODS, declare_queue, read_defaults, update_queue
+from sybline.client.errors import BrokerError, find_members_too_old
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
@@ -193,23 +193,66 @@ class BaseBroker(compat.BrokerAliases):
             timeout: Seconds for the whole call.
 
         Keyword Args:
-            max_messages (int): Maximum queue length, including unacked messages. A full queue rejects publishes.
+            max_messages (int): Maximum queue length, including unacked and scheduled messages.
             max_bytes (int): Maximum total size of the message bodies. 0 means no limit.
             max_attempts (int): Failed attempts until a message is dead-lettered, or deleted if there is no
                 dead-letter queue. 0 means no limit.
+            overflow (str): What a full queue does: `reject` the publish (the default), `skip` this queue only, or
+                `drop_oldest`. Exclusive and auto-delete queues skip by default, and cannot reject.
+            message_ttl_ms (int): Time from when a message is first ready until it expires.
+            max_priority (int): The highest priority level, at most 31. It cannot change later.
+            retry_delay_ms (int): Backoff after the first failed attempt. A nack's own delay overrides it.
+            retry_delay_max_ms (int): The longest backoff. Default: one hour.
+            retry_factor (int): Multiplies the backoff after each further failed attempt. Default: 2.
+            retry_jitter_percent (int): Each backoff is longer by up to this many percent. Default: 20.
+            dead_letter_exchange (str): The exchange that receives dead letters, in place of `dead_letters`.
+            dead_letter_routing_key (str): The routing key of dead letters. Default: they keep theirs.
+            single_active_consumer (bool): Deliver only to the oldest consumer, until it ends.
+            exclusive (bool): Allow one consumer, of this user, and delete the queue when it ends.
+            auto_delete (bool): Delete the queue when its last consumer ends.
+            expires_ms (int): Delete the queue after this long without a consumer, fetch or declaration.
 
         Raises:
-            ValueError: a limit is out of range.
-            BrokerError: with the reason `QUEUE_EXISTS`, if the queue exists with other options.
+            ValueError: an option is out of range.
+            BrokerError: with the reason `QUEUE_EXISTS` if the queue exists with other options, `INVALID_ARGUMENT` if
+                options conflict, or `MEMBERS_TOO_OLD` if an option needs all members upgraded.
         """
         requested = QueueOptions(**compat.rename_queue_options(options, dead_letters=dead_letters))
         requested.check()
-        ends_s = asyncio.get_running_loop().time() + self._timeout_s(timeout)
+        await declare_queue(self._calls_within(timeout), name, key or name, requested, dead_letters=dead_letters)
 
-        def call(method: str, request: object) -> Awaitable[object]:
-            return self._call(method, request, max(0.0, ends_s - asyncio.get_running_loop().time()))
+    async def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
+        """Change options of a queue, and keep the others. Its messages are kept, even above a new limit.
 
-        await declare_queue(call, name, key or name, requested, dead_letters=dead_letters)
+        Programs that declare the queue with the options that it was created with keep working.
+
+        Args:
+            name: The name of the queue.
+            timeout: Seconds for the whole call.
+            **options: As in `create_queue`. `max_priority`, `exclusive` and `auto_delete` cannot change.
+
+        Raises:
+            ValueError: no option is given, or one is out of range.
+            BrokerError: with the reason `QUEUE_NOT_FOUND`, `OPTION_FIXED`, `INVALID_ARGUMENT` or `MEMBERS_TOO_OLD`.
+        """
+        requested = QueueOptions(**options)
+        requested.check()
+        if not requested.specified():
+            raise ValueError("update_queue() needs at least one option to change")
+        await update_queue(self._calls_within(timeout), name, requested)
+
+    def _calls_within(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
+        """Return a function for several calls that share one timeout."""
+        loop = asyncio.get_running_loop()
+        ends_s = loop.time() + self._timeout_s(timeout)
+
+        def call(method: str, request: object) -> Awaitable[Any]:
+            left_s = max(0.0, ends_s - loop.time())
+            if method in OPTION_METHODS:
+                return self._connection.call(method, request, timeout_s=left_s, rejection=find_members_too_old)
+            return self._call(method, request, left_s)
+
+        return call
 
     async def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
         """Return the limits that the cluster gives new queues by default.
@@ -263,7 +306,7 @@ class BaseBroker(compat.BrokerAliases):
         return int(response.purged)
 
     async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
-        """Return the message counts and the limits of a queue.
+        """Return the message counts and the options of a queue.
 
         Args:
             queue: The name of the queue.
@@ -273,10 +316,7 @@ class BaseBroker(compat.BrokerAliases):
             BrokerError: with the reason `QUEUE_NOT_FOUND`, if the queue does not exist.
         """
         found = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=queue), timeout)).queue
-        options, counts = QueueOptions.from_limits(found.limits), found.counts
-        return QueueInfo(
-            counts.ready, options.max_attempts or None, counts.leased, counts.delayed, found.limits.messages, options
-        )
+        return QueueInfo.from_proto(found)
 
     async def _call(self, method: str, request: object, timeout: float | None) -> Any:
         return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout))

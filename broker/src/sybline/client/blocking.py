@@ -264,6 +264,10 @@ class BlockingBroker(compat.BrokerAliases):
         """Create a queue unless it exists with these options. See `Broker.create_queue`."""
         self._loop.run(self._here.create_queue, name, key=key, dead_letters=dead_letters, timeout=timeout, **options)
 
+    def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
+        """Change options of a queue, and keep the others. See `Broker.update_queue`."""
+        self._loop.run(self._here.update_queue, name, timeout=timeout, **options)
+
     def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
         """Return the limits that the cluster gives new queues by default."""
         return self._loop.run(self._here.queue_defaults, timeout=timeout)
@@ -285,7 +289,7 @@ class BlockingBroker(compat.BrokerAliases):
         return self._loop.run(self._here.purge, queue, timeout=timeout)
 
     def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
-        """Return the message counts and the limits of a queue."""
+        """Return the message counts and the options of a queue."""
         return self._loop.run(self._here.queue_info, queue, timeout=timeout)
 
     def close(self) -> None:

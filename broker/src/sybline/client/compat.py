@@ -5,7 +5,7 @@ from functools import wraps
 from inspect import iscoroutinefunction
 from typing import Any, Final, TypeVar, cast
 
-from sybline.queue_options import FIELDS
+from sybline.queue_options import FIELDS, LIMITS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -20,7 +20,7 @@ CLASSES: Final = {
 ARGUMENTS: Final = {
     "may_retry": "retryable",
     "patience_s": "timeout",
-    **{each.python_alias: each.name for each in FIELDS if each.python_alias},
+    **{each.python_alias: each.name for each in LIMITS if each.python_alias},
 }
 
 
@@ -84,7 +84,7 @@ def rename_queue_options(options: Mapping[str, Any], *, dead_letters: bool) -> d
 
     With dead letters, `retry_limit=0` means one attempt, whereas `max_attempts=0` means no limit.
     """
-    renamed = _rename({**options}, (each.python_alias for each in FIELDS))
+    renamed = _rename({**options}, (each.python_alias for each in LIMITS))
     if dead_letters and options.get("retry_limit") == 0:
         renamed["max_attempts"] = 1
     if unknown := renamed.keys() - {each.name for each in FIELDS}:

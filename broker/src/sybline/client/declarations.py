@@ -1,15 +1,18 @@
-"""Creates a queue, also on members of earlier releases."""
+"""Creates and changes queues, also on members of earlier releases."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from sybline import limits
 from sybline.client.errors import BrokerError
-from sybline.queue_options import QueueOptions
+from sybline.queue_options import QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
 
 _ORIGINAL_OPTIONS: Final = frozenset({"max_messages", "max_attempts"})  # those that the original API has
+OPTION_METHODS: Final = ("Queues.DeclareQueue", "Queues.ConfigureQueue")  # Release 0.2.0 has neither.
 _Call = Callable[[str, object], Awaitable[Any]]
 
 
@@ -41,8 +44,40 @@ async def declare_queue(call: _Call, name: str, key: str, options: QueueOptions,
     await _create(call, name, key, options, dead_letters=dead_letters)
 
 
+def plan_declaration(
+    name: str, keys: Iterable[str], options: QueueOptions, *, dead_letters: bool, defaults: QueueOptions | None = None
+) -> tuple[str, Message]:
+    """Return the method and the request that declare a queue. For `defaults`, see `QueueOptions.to_request`.
+
+    The method is the released one unless an option needs the new one.
+    """
+    fields: dict[str, Any] = {"name": name, "routing_keys": keys, "dead_letters": dead_letters}
+    if options.policy():
+        return "Queues.DeclareQueue", queues_pb2.DeclareQueueRequest(**fields, options=options.specified())
+    return "Queues.CreateQueue", queues_pb2.CreateQueueRequest(**fields, **options.to_request(defaults))
+
+
+async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_pb2.Queue:
+    """Change the specified options of a queue and return it. The method is chosen as in `plan_declaration`.
+
+    Raises:
+        InvalidOption: a limit has no meaning for this queue.
+    """
+    queue: queues_pb2.Queue
+    if options.policy():
+        change = queues_pb2.ConfigureQueueRequest(name=name, options=options.specified())
+        queue = (await call("Queues.ConfigureQueue", change)).queue
+        return queue
+    queue = (await call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name))).queue
+    if queue.dead_letters_of:
+        check_dead_letter_queue(options)
+    limits = options.with_defaults(QueueOptions.from_limits(queue.limits)).to_limits()  # UpdateQueue replaces all
+    queue = (await call("Queues.UpdateQueue", queues_pb2.UpdateQueueRequest(name=name, limits=limits))).queue
+    return queue
+
+
 async def _create(call: _Call, name: str, key: str, options: QueueOptions, *, dead_letters: bool) -> None:
-    """Create a queue with `Queues.CreateQueue`, and fall back to the original API where members need that.
+    """Create a queue with the service Queues, and fall back to the original API where members need that.
 
     Members of release 0.1.0 have only the original API. Those of 0.2.0 report a difference if the queue was created
     through it with the same options, because they compare encodings.
@@ -50,14 +85,11 @@ async def _create(call: _Call, name: str, key: str, options: QueueOptions, *, de
     Raises:
         BrokerError: the queue exists with other options, or the call failed.
     """
-    request = queues_pb2.CreateQueueRequest(
-        name=name, routing_keys=[key], dead_letters=dead_letters, **options.to_request()
-    )
     try:
-        await call("Queues.CreateQueue", request)
+        await call(*plan_declaration(name, [key], options, dead_letters=dead_letters))
         return
     except BrokerError as error:
-        named = {option for option, value in options.specified().items() if value}
+        named = {option for option, value in options.specified().items() if value} | options.policy().keys()
         if error.reason not in ("UNIMPLEMENTED", "QUEUE_EXISTS") or not named <= _ORIGINAL_OPTIONS:
             raise
         conflict = error if error.reason == "QUEUE_EXISTS" else None

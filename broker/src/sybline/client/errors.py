@@ -13,6 +13,7 @@ from sybline.client import compat
 from sybline.client.retries import Failure
 
 _DETAILS_KEY: Final = "grpc-status-details-bin"
+MEMBER_TOO_OLD_TEXT: Final = "the member runs an earlier release that lacks this feature; upgrade all members first"
 
 
 class BrokerError(compat.ErrorAliases, Exception):
@@ -139,3 +140,15 @@ def is_outcome_unknown(error: grpc.aio.AioRpcError) -> bool:
 def is_too_large(error: grpc.aio.AioRpcError) -> bool:
     """Return whether gRPC itself rejected a request for its size, before the member could give a reason."""
     return classify(error).is_too_large
+
+
+def find_members_too_old(error: grpc.aio.AioRpcError) -> BrokerError | None:
+    """Return the error for a call that needs all members upgraded, or None if the call failed for another reason.
+
+    An upgrade takes longer than a call should wait, so the client does not retry.
+    """
+    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return BrokerError(MEMBER_TOO_OLD_TEXT, "MEMBERS_TOO_OLD", retryable=True)
+    if read_reason(error) == "MEMBERS_TOO_OLD":
+        return BrokerError(error.details() or "", "MEMBERS_TOO_OLD", retryable=True)
+    return None

@@ -4,19 +4,22 @@ from dataclasses import dataclass, field
 
 from sybline.client import compat
 from sybline.queue_options import QueueOptions
+from sybline.v1 import queues_pb2
 
 
 @dataclass(frozen=True, slots=True)
 class QueueInfo(compat.QueueInfoAliases):
-    """The message counts and the limits of a queue.
+    """The message counts and the options of a queue.
 
     Attributes:
-        ready: Messages that can be delivered now.
+        ready: Messages that wait for a consumer, including `blocked` ones.
         max_attempts: Failed attempts until a message is dead-lettered or deleted, or None if there is no limit.
         leased: Messages that are delivered and not acked yet.
         delayed: Messages that were nacked with a delay that has not passed yet.
         max_messages: Maximum queue length.
-        options: All limits, named as in `create_queue`. 0 means no limit.
+        options: All options, named as in `create_queue`. A limit of 0 means no limit.
+        scheduled: Messages that were published with a delay that has not passed yet.
+        blocked: The part of `ready` that waits for an earlier message of its ordering group.
     """
 
     ready: int
@@ -25,3 +28,20 @@ class QueueInfo(compat.QueueInfoAliases):
     delayed: int = 0
     max_messages: int = 0
     options: QueueOptions = field(default_factory=QueueOptions, compare=False)
+    scheduled: int = 0
+    blocked: int = 0
+
+    @classmethod
+    def from_proto(cls, queue: queues_pb2.Queue) -> "QueueInfo":
+        """Return the information in a member's response."""
+        options, counts = QueueOptions.from_queue(queue), queue.counts
+        return cls(
+            ready=counts.ready,
+            max_attempts=options.max_attempts or None,
+            leased=counts.leased,
+            delayed=counts.delayed,
+            max_messages=queue.limits.messages,
+            options=options,
+            scheduled=counts.scheduled,
+            blocked=counts.blocked,
+        )

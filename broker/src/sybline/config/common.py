@@ -14,7 +14,7 @@ from pydantic import ValidationError
 from sybline.api.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.machine import StateMachine
 
@@ -54,7 +54,7 @@ class EffectiveSettings:
     def queue_defaults(self) -> QueueOptions:
         """Return the options of a queue that is created without any."""
         settings = self._settings()
-        return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in FIELDS})
+        return QueueOptions.from_settings({each.setting: value_of(settings, each.setting) for each in LIMITS})
 
     def listed(self) -> list[CommonSetting]:
         """Return all common settings, by name."""

@@ -40,7 +40,7 @@ from sybline.console.members import show_members
 from sybline.console.troubles import severity
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.queue_options import FIELDS
+from sybline.queue_options import LIMITS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
@@ -281,7 +281,7 @@ async def _rpc_error(_: Request, error: Exception) -> Response:
 async def _queue_fields(_: Request) -> Response:
     """Serve the table of queue options as a JavaScript module."""
     shown = ("key", "flags", "setting", "label", "help", "unit", "minimum")
-    table = json.dumps([{name: getattr(each, name) for name in shown} for each in FIELDS])
+    table = json.dumps([{name: getattr(each, name) for name in shown} for each in LIMITS])
     return Response(f"export const FIELDS = {table};\n", media_type="text/javascript")
 
 

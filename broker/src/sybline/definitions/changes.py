@@ -16,12 +16,12 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
 )
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
-_LIMITS: Final = tuple(each.key for each in FIELDS)
+_LIMITS: Final = tuple(each.key for each in LIMITS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.definitions.model import SECTIONS, SIDES, Definition, Definitions, InvalidDefinitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
-from sybline.queue_options import FIELDS
+from sybline.queue_options import LIMITS
 from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
@@ -186,7 +186,7 @@ _QUEUE: Final[_Schema] = {
     "routing_keys": _Entry.as_names,
     **{
         spelling: partial(_Entry.as_number, least=each.minimum, most=each.maximum)
-        for each in FIELDS
+        for each in LIMITS
         for spelling in (each.name, each.key)
     },
     "dead_letters": _Entry.as_boolean,
@@ -209,7 +209,7 @@ def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
 def _read_queue(entry: _Entry) -> Definition:
     blank: Definition = {key: [] for key, _ in entry.as_entries() if key in SIDES}  # so that it gets a warning
     queue = blank | _read_fields(entry, _QUEUE)
-    for each in (each for each in FIELDS if each.name in queue and each.name != each.key):
+    for each in (each for each in LIMITS if each.name in queue and each.name != each.key):
         if each.key in queue:
             raise entry.error(f"{each.key} is the old name of {each.name}: use only one of them", at=each.name)
         queue[each.key] = queue.pop(each.name)

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sybline import limits
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
@@ -27,8 +27,8 @@ Definition = dict[str, Any]
 
 SECTIONS: Final = ("queues", "roles", "users", "settings")
 SIDES: Final = ("producers", "consumers")  # of an access list
-DEAD_LETTER_LIMITS: Final = tuple(each.key for each in FIELDS if each.applies_to_dead_letters)
-OWNER_LIMITS: Final = tuple(each.key for each in FIELDS if not each.applies_to_dead_letters)
+DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
+OWNER_LIMITS: Final = tuple(each.key for each in LIMITS if not each.applies_to_dead_letters)
 
 
 class InvalidDefinitions(Exception):

@@ -1,4 +1,4 @@
-"""The options of a queue that steer delivery. `queue_options.py` has their ranges and descriptions."""
+"""The options of a queue that steer delivery. `queue_options` has their ranges and descriptions."""
 
 from typing import Final, Literal, TypeAlias
 

@@ -16,6 +16,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
+from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.queues import dead_letters, leasing, live_bodies, peeking, publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.moves import DeadLetterInfo
@@ -47,6 +48,10 @@ class QueueStats(Struct, frozen=True):
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
     declared: QueueConfig | None = None  # the limits that it was created with, if they have changed since
+    policy: QueuePolicy = DEFAULT_POLICY
+    declared_policy: QueuePolicy | None = None  # the policy that it was created with, if it has changed since
+    scheduled: int = 0
+    blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
 
 
 class Unacked(Struct, frozen=True):

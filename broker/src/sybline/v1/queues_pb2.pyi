@@ -36,7 +36,7 @@ MESSAGE_STATE_SCHEDULED: MessageState
 MESSAGE_STATE_BLOCKED: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class Queue(_message.Message):
     TOTALS_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -57,7 +58,8 @@ class Queue(_message.Message):
     totals: QueueTotals
     consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
     owner: _accounts_pb2.Owner
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ...) -> None: ...
+    options: QueueOptions
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
     __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms")
@@ -89,7 +91,7 @@ class QueueLimits(_message.Message):
     deliveries: int
     def __init__(self, messages: _Optional[int] = ..., bytes: _Optional[int] = ..., deliveries: _Optional[int] = ...) -> None: ...
 
-class QueueOptions(_message.Message):
+class PartialLimits(_message.Message):
     __slots__ = ("max_messages", "max_bytes", "max_attempts")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +100,42 @@ class QueueOptions(_message.Message):
     max_bytes: int
     max_attempts: int
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
+
+class QueueOptions(_message.Message):
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms")
+    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    OVERFLOW_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    RETRY_DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    RETRY_DELAY_MAX_MS_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    RETRY_JITTER_PERCENT_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    SINGLE_ACTIVE_CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    AUTO_DELETE_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    max_messages: int
+    max_bytes: int
+    max_attempts: int
+    overflow: str
+    message_ttl_ms: int
+    max_priority: int
+    retry_delay_ms: int
+    retry_delay_max_ms: int
+    retry_factor: int
+    retry_jitter_percent: int
+    dead_letter_exchange: str
+    dead_letter_routing_key: str
+    single_active_consumer: bool
+    exclusive: bool
+    auto_delete: bool
+    expires_ms: int
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")
@@ -212,6 +250,38 @@ class GetQueueResponse(_message.Message):
     queue: Queue
     def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
 
+class DeclareQueueRequest(_message.Message):
+    __slots__ = ("name", "routing_keys", "options", "dead_letters")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEYS_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    routing_keys: _containers.RepeatedScalarFieldContainer[str]
+    options: QueueOptions
+    dead_letters: bool
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ...) -> None: ...
+
+class DeclareQueueResponse(_message.Message):
+    __slots__ = ("queue",)
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    queue: Queue
+    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
+
+class ConfigureQueueRequest(_message.Message):
+    __slots__ = ("name", "options")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    options: QueueOptions
+    def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
+
+class ConfigureQueueResponse(_message.Message):
+    __slots__ = ("queue",)
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    queue: Queue
+    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
+
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "routing_keys", "limits", "dead_letters", "options")
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -223,8 +293,8 @@ class CreateQueueRequest(_message.Message):
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
     dead_letters: bool
-    options: QueueOptions
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
+    options: PartialLimits
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., options: _Optional[_Union[PartialLimits, _Mapping]] = ...) -> None: ...
 
 class CreateQueueResponse(_message.Message):
     __slots__ = ("queue",)

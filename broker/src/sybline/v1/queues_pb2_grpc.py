@@ -44,6 +44,16 @@ class QueuesStub:
                 request_serializer=sybline_dot_v1_dot_queues__pb2.GetQueueRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.GetQueueResponse.FromString,
                 _registered_method=True)
+        self.DeclareQueue = channel.unary_unary(
+                '/sybline.v1.Queues/DeclareQueue',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.DeclareQueueRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.DeclareQueueResponse.FromString,
+                _registered_method=True)
+        self.ConfigureQueue = channel.unary_unary(
+                '/sybline.v1.Queues/ConfigureQueue',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureQueueRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureQueueResponse.FromString,
+                _registered_method=True)
         self.CreateQueue = channel.unary_unary(
                 '/sybline.v1.Queues/CreateQueue',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.CreateQueueRequest.SerializeToString,
@@ -118,17 +128,34 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DeclareQueue(self, request, context):
+        """Create a queue, or check that it exists with the specified options and keys. Needs CreateQueue, and AddRoutingKey
+        for more than one routing key. Members of release 0.2.0 respond with UNIMPLEMENTED, and while the cluster has such
+        a member, any option besides the limits fails with MEMBERS_TOO_OLD.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfigureQueue(self, request, context):
+        """Change the specified options of a queue, and keep the others. Its messages are kept, even above a new limit. A
+        program that declares the queue with the options that it was created with still gets OK. Needs CreateQueue.
+        Members of release 0.2.0 respond as to DeclareQueue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CreateQueue(self, request, context):
-        """Create a queue. Also OK if it exists with the same limits and keys. Needs CreateQueue, and AddRoutingKey for more
-        than one routing key.
+        """Like DeclareQueue, with limits only; release 0.2.0 has it too. It matches a queue with any other options. Needs
+        the same permissions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateQueue(self, request, context):
-        """Change the limits of a queue. Its messages are kept, even above a new limit. A program that creates the queue
-        with the earlier limits still gets OK. Needs CreateQueue.
+        """Like ConfigureQueue, but replaces all limits and keeps the other options; release 0.2.0 has it too.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -213,6 +240,16 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.GetQueue,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.GetQueueRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.GetQueueResponse.SerializeToString,
+            ),
+            'DeclareQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeclareQueue,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.DeclareQueueRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.DeclareQueueResponse.SerializeToString,
+            ),
+            'ConfigureQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfigureQueue,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureQueueRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureQueueResponse.SerializeToString,
             ),
             'CreateQueue': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateQueue,
@@ -324,6 +361,60 @@ class Queues:
             '/sybline.v1.Queues/GetQueue',
             sybline_dot_v1_dot_queues__pb2.GetQueueRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.GetQueueResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeclareQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/DeclareQueue',
+            sybline_dot_v1_dot_queues__pb2.DeclareQueueRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.DeclareQueueResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfigureQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ConfigureQueue',
+            sybline_dot_v1_dot_queues__pb2.ConfigureQueueRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ConfigureQueueResponse.FromString,
             options,
             channel_credentials,
             insecure,

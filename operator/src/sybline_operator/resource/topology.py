@@ -7,7 +7,7 @@ from typing import Final, Literal
 
 from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import Metadata
@@ -36,7 +36,7 @@ def read_options(section: Json, where: str) -> QueueOptions:
         ValueError: one is out of range.
     """
     values = {}
-    for each in FIELDS:
+    for each in LIMITS:
         if (value := section.get(to_camel(each.name))) is not None:
             values[each.name] = bytes_of(value) if isinstance(value, str) else value
             if not each.minimum <= values[each.name] <= each.maximum:

@@ -3,19 +3,21 @@
 from collections.abc import Iterable
 from typing import Final, Literal
 
+from sybline.api.admin.option_requests import naming_invalid_options, read_creation, read_limits, read_requested
 from sybline.api.admin.paging import paginate_names
 from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiContext
-from sybline.api.declarations import read_options, resolve_limits
+from sybline.api.declarations import change_limits, change_policy, resolve_limits, resolve_policy
 from sybline.api.error_mapping import forbidden, queue_not_found
 from sybline.api.gate import Gate
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline.state_machine.access import ROLE_PREFIX
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.policy import DEFAULT_POLICY
 from sybline.state_machine.read import QueueStats
 from sybline.v1 import queues_pb2 as pb
 
@@ -74,29 +76,60 @@ class QueueAdministration:
         return shown
 
     # --- changes ---
+    async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
+        """Create a queue with any options, or check that it has them (Q-3)."""
+        await self._declare(call, request, read_requested(request.options))
+        return pb.DeclareQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
+        """Create a queue with limits only."""
+        await self._declare(call, request, read_creation(request))
+        return pb.CreateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+
+    async def _declare(
+        self, call: Call, request: pb.DeclareQueueRequest | pb.CreateQueueRequest, requested: QueueOptions
+    ) -> None:
         """Create a queue with its bindings. A retry adds the bindings that an earlier call did not reach."""
         check_queue_name(request.name, field="name", dead_letter=request.dead_letters)
         keys = request.routing_keys or (request.name,)
         for key in keys:
             check_routing_key(key, field="routing_keys")
-        requested = _read_request(request)
         await self._gate.admit(call, Action.CREATE_QUEUE)
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY)
         await self._gate.catch_up(call)
-        limits = resolve_limits(requested, self._machine().queue(request.name), self._settings.queue_defaults())
-        command = DeclareQueue(call.caller, request.name, keys[0], dead_letter=request.dead_letters, **limits)
+        existing = self._machine().queue(request.name)
+        limits = resolve_limits(requested, existing, self._settings.queue_defaults())
+        with naming_invalid_options():
+            policy = resolve_policy(requested, existing, dead_letters=request.dead_letters)
+        command = DeclareQueue(
+            call.caller, request.name, keys[0], dead_letter=request.dead_letters, policy=policy, **limits
+        )
         await self._gate.execute(call, command)
         for key in keys[1:]:
             await self._gate.execute(call, Bind(call.caller, request.name, key))
-        return pb.CreateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+
+    async def configure_queue(self, call: Call, request: pb.ConfigureQueueRequest) -> bytes:
+        """Change the specified options of a queue, and keep the others (Q-9)."""
+        check_queue_name(request.name, field="name")
+        requested = read_requested(request.options)
+        if not requested.specified():
+            raise invalid("options", "options must specify at least one option to change")
+        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.catch_up(call)
+        if (queue := self._machine().queue(request.name)) is None:
+            raise queue_not_found(request.name)
+        with naming_invalid_options():
+            policy = change_policy(requested, queue)
+        limits = change_limits(requested, queue)
+        await self._gate.execute(call, ConfigureQueue(call.caller, request.name, policy=policy, **limits))
+        return pb.ConfigureQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""
         check_queue_name(request.name, field="name")
         _check_given(request, "limits")
-        options = _read_limits(request.limits).with_defaults(self._settings.queue_defaults())
+        options = read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE)
         await self._gate.execute(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
         return pb.UpdateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
@@ -155,10 +188,13 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
     """
     producers, consumers = access
     counters = stats.counters
+    limits = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
+    policy = {} if stats.policy == DEFAULT_POLICY else QueueOptions.from_policy(stats.policy).custom_policy()
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
-        limits=read_options(stats).to_limits(),
+        limits=limits.to_limits(),
+        options={each.name: getattr(limits, each.name) for each in LIMITS} | policy,
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.owner,
         access={"producers": producers, "consumers": consumers},
@@ -167,6 +203,8 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "leased": stats.leased,
             "delayed": stats.delayed,
             "waiting": stats.parked,
+            "scheduled": stats.scheduled,
+            "blocked": stats.blocked,
             "bytes": stats.bytes,
             "consumers": stats.consumers,
             "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
@@ -205,31 +243,6 @@ def _check_given(request: pb.UpdateQueueRequest | pb.SetQueueAccessRequest, fiel
     """Reject a change without its new value, so that a forgotten field cannot remove a limit or a restriction."""
     if not request.HasField(field):
         raise invalid(field, f"{field} is required")
-
-
-def _read_request(request: pb.CreateQueueRequest) -> QueueOptions:
-    """Validate and return the options that a request specifies."""
-    if not request.HasField("options"):
-        return _read_limits(request.limits) if request.HasField("limits") else QueueOptions()
-    options = QueueOptions.from_proto(request.options)
-    for each in FIELDS:
-        value = getattr(options, each.name)
-        if value is not None and not each.minimum <= value <= each.maximum:
-            text = f"{each.name} must be from {each.minimum} to {each.maximum}, not {{}}"
-            raise invalid(f"options.{each.name}", text, value)
-    return options
-
-
-def _read_limits(limits: pb.QueueLimits) -> QueueOptions:
-    """Validate the message QueueLimits and return its options."""
-    present = {field.name: value for field, value in limits.ListFields()}
-    for each in FIELDS:
-        key, value = each.key, present.get(each.key)
-        if value == 0 and each.is_optional_in_proto:
-            raise invalid(f"limits.{key}", f"{key} must be more than zero; left out, there is no limit")
-        if value and value > each.maximum and each.unit != "bytes":  # released members accept any number of bytes
-            raise invalid(f"limits.{key}", f"{key} {{}} exceeds the limit of {{}}", value, each.maximum)
-    return QueueOptions.from_limits(limits)
 
 
 def _check_binding(request: pb.BindQueueRequest | pb.UnbindQueueRequest) -> None:

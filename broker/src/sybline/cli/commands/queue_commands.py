@@ -11,7 +11,7 @@ from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_bytes, format_duration, format_table, format_text, with_owners
 from sybline.client.listing import list_all
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions
 from sybline.util.text import escape_controls
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -75,7 +75,7 @@ async def set_limits(client: MemberClient, arguments: Namespace) -> CommandResul
 
 
 def _read_options(arguments: Namespace) -> QueueOptions:
-    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in FIELDS})
+    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in LIMITS})
 
 
 async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
@@ -240,7 +240,7 @@ async def _set_access(
 
 # --- texts ---
 def _describe_limits(queue: pb.Queue) -> str:
-    values = ((each.unit, getattr(queue.limits, each.key)) for each in FIELDS)
+    values = ((each.unit, getattr(queue.limits, each.key)) for each in LIMITS)
     return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
 
 

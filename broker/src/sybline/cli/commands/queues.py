@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from sybline.cli.arguments import add_group, whole_number
 from sybline.cli.runner import add_action, add_confirmation
-from sybline.queue_options import FIELDS
+from sybline.queue_options import LIMITS
 
 _MODULE: Final = "sybline.cli.commands.queue_commands"
 _EXAMPLES: Final = """\
@@ -108,7 +108,7 @@ def _add_users(parser: Any, text: str) -> None:
 
 def _add_limits(parser: Any, *, default: str) -> None:
     """Add a flag for each queue option. `default` is the help text for a flag that is left out."""
-    for each in FIELDS:
+    for each in LIMITS:
         parser.add_argument(
             *each.flags,
             dest=each.name,

@@ -1,0 +1,34 @@
+"""The options of a queue, defined once.
+
+`FIELDS` is the table from which the API, the client, the command line, definitions, the audit log, the console, the
+operator and the reference take names, ranges and descriptions. It consists of `LIMITS`, which release 0.2.0 has too,
+and `POLICY_FIELDS`, which the state machine stores as a `QueuePolicy`.
+
+The command line imports this package at every start, so it must not import protobuf.
+"""
+
+from sybline.queue_options.combinations import check_combination, check_dead_letter_queue
+from sybline.queue_options.fill import count_messages, fill_ratios
+from sybline.queue_options.kinds import Choice, Duration, Flag, InvalidOption, Limit, Name, Number, QueueField
+from sybline.queue_options.options import DEFAULTS, FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
+
+__all__ = [
+    "DEFAULTS",
+    "FIELDS",
+    "LIMITS",
+    "POLICY_FIELDS",
+    "Choice",
+    "Duration",
+    "Flag",
+    "InvalidOption",
+    "Limit",
+    "Name",
+    "Number",
+    "QueueField",
+    "QueueKeywords",
+    "QueueOptions",
+    "check_combination",
+    "check_dead_letter_queue",
+    "count_messages",
+    "fill_ratios",
+]

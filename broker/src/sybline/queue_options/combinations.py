@@ -1,0 +1,41 @@
+"""The rules that involve more than one option of a queue."""
+
+from sybline.queue_options.kinds import InvalidOption
+from sybline.queue_options.options import DEFAULTS, FIELDS, QueueOptions
+
+
+def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
+    """Check the options that a queue would have; unspecified ones count as their defaults.
+
+    Args:
+        options: The options, each within its range.
+        dead_letters: Whether the queue has a dead-letter queue of its own.
+
+    Raises:
+        InvalidOption: two options conflict.
+    """
+    options = options.completed()
+    for name in ("dead_letter_exchange", "dead_letter_routing_key"):
+        if dead_letters and getattr(options, name):
+            raise InvalidOption(name, f"{name} cannot be set on a queue that has its own dead-letter queue")
+    if options.overflow == "reject" and options.ends_with_consumers:
+        text = "overflow must be skip or drop_oldest on an exclusive or auto-delete queue, not reject"
+        raise InvalidOption("overflow", text)
+    base, maximum = options.retry_delay_ms or 0, options.retry_delay_max_ms or 0
+    if maximum < base:
+        text = f"retry_delay_max_ms must be at least retry_delay_ms, which is {base}, not {maximum}"
+        raise InvalidOption("retry_delay_max_ms", text)
+
+
+def check_dead_letter_queue(options: QueueOptions) -> None:
+    """Check the options for a queue's own dead-letter queue.
+
+    Raises:
+        InvalidOption: one is set that has no meaning there.
+    """
+    for each in FIELDS:
+        if not each.applies_to_dead_letters and getattr(options, each.name) not in (None, getattr(DEFAULTS, each.name)):
+            allowed = ", ".join(each.name for each in FIELDS if each.applies_to_dead_letters)
+            raise InvalidOption(
+                each.name, f"{each.name} cannot be set on a dead-letter queue, which has only {allowed}"
+            )

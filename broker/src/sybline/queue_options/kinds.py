@@ -1,0 +1,188 @@
+"""The kinds of queue options. Each kind knows which values it allows, and how they are written as text."""
+
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from sybline import limits
+from sybline.util.durations import parse_duration_ms, write_duration
+
+
+class InvalidOption(ValueError):
+    """An option is out of range, or conflicts with another one. `option` is its name."""
+
+    def __init__(self, option: str, text: str) -> None:
+        super().__init__(option, text)
+        self.option = option
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QueueField(ABC):
+    """One option of a queue, with its spelling at each entry point."""
+
+    name: str = ""  # in Python, in definitions, in the audit log and in the proto message QueueOptions
+    label: str
+    description: str
+    default: int | str
+    is_fixed: bool = False  # it cannot change after the queue is created
+    applies_to_dead_letters: bool = False  # a queue's own dead-letter queue can have it too
+
+    @property
+    def text_name(self) -> str:
+        """The name where the value is written with its unit: in flags and in Kubernetes resources."""
+        return self.name
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The command-line flag, followed by its aliases."""
+        return (_flag(self.text_name),)
+
+    @property
+    def help(self) -> str:
+        """The description, including the meaning of special values."""
+        return self.description
+
+    @property
+    @abstractmethod
+    def allowed(self) -> str:
+        """The allowed values, in words."""
+
+    @abstractmethod
+    def allows(self, value: object) -> bool:
+        """Return whether a value has the right type and is in range."""
+
+    def check(self, value: object) -> None:
+        """Raise InvalidOption unless the value is allowed."""
+        if not self.allows(value):
+            shown = ascii(value)[: limits.QUOTED_NAME_CHARACTERS_MAX]
+            raise InvalidOption(self.name, f"{self.name} must be {self.allowed}, not {shown}")
+
+    def show(self, value: Any) -> str:
+        """Return a value as text."""
+        return str(value)
+
+
+def _flag(name: str) -> str:
+    return "--" + name.replace("_", "-")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Number(QueueField):
+    """A whole number."""
+
+    default: int = 0
+    minimum: int = 0
+    maximum: int
+    zero: str = ""  # what 0 means, if it is special
+
+    @property
+    def help(self) -> str:
+        return f"{self.description}; 0: {self.zero}" if self.zero else self.description
+
+    @property
+    def allowed(self) -> str:
+        return f"a whole number from {self.minimum} to {self.maximum}"
+
+    def allows(self, value: object) -> bool:
+        return isinstance(value, int) and not isinstance(value, bool) and self.minimum <= value <= self.maximum
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limit(Number):
+    """A number that release 0.2.0 has too. A cluster setting gives its default, and 0 means no limit."""
+
+    key: str  # in the proto message QueueLimits, in exports and in the setting; also an alias of flag and name
+    python_alias: str = ""  # the keyword of release 0.2.0
+    stored: str  # the attribute of commands and of QueueStats
+    stored_no_limit: int = 0
+    unit: Literal["messages", "bytes", "attempts"]
+    is_optional_in_proto: bool = False  # QueueLimits expresses "no limit" by leaving it out, and rejects 0
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        return _flag(self.name), _flag(self.key)
+
+    @property
+    def setting(self) -> str:
+        """The cluster setting that gives the default."""
+        return f"queues.{self.key}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Duration(Number):
+    """A time in milliseconds. As text, it has a unit."""
+
+    @property
+    def text_name(self) -> str:
+        return self.name.removesuffix("_ms")
+
+    @property
+    def allowed(self) -> str:
+        in_range = f"milliseconds from {self.minimum} to {self.maximum} ({write_duration(self.maximum)})"
+        return f"0, or {in_range}" if self.zero and self.minimum else in_range
+
+    @property
+    def allowed_text(self) -> str:
+        """The texts that `parse` accepts, in words."""
+        in_range = f"a duration such as 30s or 5m, from {self.show(self.minimum)} to {self.show(self.maximum)}"
+        return f"0, or {in_range}" if self.zero and self.minimum else in_range
+
+    def allows(self, value: object) -> bool:
+        return Number.allows(self, value) or (bool(self.zero) and type(value) is int and value == 0)
+
+    def parse(self, text: str) -> int | None:
+        """Return the milliseconds of a text such as `30s`, or None if it is malformed or out of range."""
+        milliseconds = parse_duration_ms(text)
+        return milliseconds if self.allows(milliseconds) else None
+
+    def show(self, value: Any) -> str:
+        return write_duration(value)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Choice(QueueField):
+    """One of a few words."""
+
+    default: str
+    choices: tuple[str, ...]
+
+    @property
+    def allowed(self) -> str:
+        return f"{', '.join(self.choices[:-1])} or {self.choices[-1]}"
+
+    def allows(self, value: object) -> bool:
+        return value in self.choices
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Name(QueueField):
+    """The name of an exchange or a routing key, or "" for none. Members check its characters, as for every name."""
+
+    default: str = ""
+
+    @property
+    def allowed(self) -> str:
+        return f"a text of at most {limits.QUEUE_NAME_BYTES_MAX} bytes"
+
+    def allows(self, value: object) -> bool:
+        return isinstance(value, str) and len(value.encode(errors="replace")) <= limits.QUEUE_NAME_BYTES_MAX
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flag(QueueField):
+    """On or off."""
+
+    default: bool = False
+
+    @property
+    def allowed(self) -> str:
+        return "true or false"
+
+    def allows(self, value: object) -> bool:
+        return isinstance(value, bool)
+
+    def show(self, value: Any) -> str:
+        return str(value).lower()

@@ -1,0 +1,297 @@
+"""The table of queue options, and their encodings in the protos and in the log."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, Final, Literal, TypeAlias, TypedDict, get_args
+
+from sybline import limits
+from sybline.queue_options.kinds import Choice, Duration, Flag, Limit, Name, Number, QueueField
+
+Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
+
+
+def _option(definition: QueueField) -> Any:
+    return field(default=None, metadata={"definition": definition})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class QueueOptions:
+    """The options of a queue. An option is None if it is not specified; a limit is 0 if there is none."""
+
+    max_messages: int | None = _option(
+        Limit(
+            key="messages",
+            python_alias="size",
+            stored="size",
+            unit="messages",
+            minimum=1,
+            maximum=limits.QUEUE_NUMBER_MAX,
+            default=limits.QUEUE_MESSAGES_DEFAULT,
+            applies_to_dead_letters=True,
+            label="Max messages",
+            description="maximum queue length, including unacked and scheduled messages",
+        )
+    )
+    max_bytes: int | None = _option(
+        Limit(
+            key="bytes",
+            stored="max_bytes",
+            unit="bytes",
+            maximum=limits.QUEUE_BYTES_MAX,
+            zero="no limit",
+            applies_to_dead_letters=True,
+            label="Max bytes",
+            description="maximum total size of the message bodies, in bytes",
+        )
+    )
+    max_attempts: int | None = _option(
+        Limit(
+            key="deliveries",
+            python_alias="retry_limit",
+            stored="retry_limit",
+            stored_no_limit=-1,
+            unit="attempts",
+            maximum=limits.QUEUE_NUMBER_MAX,
+            zero="no limit, a failed message is always requeued",
+            is_optional_in_proto=True,
+            label="Max attempts",
+            description="failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue",
+        )
+    )
+    overflow: Overflow | None = _option(  # noqa: RUF009 - it returns a `field`
+        Choice(
+            choices=get_args(Overflow),
+            default="reject",
+            label="Overflow",
+            description="what a full queue does: reject the publish, skip this queue only, or drop its oldest ready "
+            "messages; exclusive and auto-delete queues skip by default, and cannot reject",
+        )
+    )
+    message_ttl_ms: int | None = _option(
+        Duration(
+            minimum=limits.TTL_MS_MIN,
+            maximum=limits.TTL_MS_MAX,
+            zero="no TTL",
+            applies_to_dead_letters=True,
+            label="Message TTL",
+            description="time from when a message is first ready until it expires; a change applies to later messages",
+        )
+    )
+    max_priority: int | None = _option(
+        Number(
+            maximum=limits.QUEUE_PRIORITY_MAX,
+            zero="no priorities",
+            is_fixed=True,
+            label="Max priority",
+            description="highest priority level; a message with a higher priority gets this one",
+        )
+    )
+    retry_delay_ms: int | None = _option(
+        Duration(
+            maximum=limits.DELAY_MS_MAX,
+            zero="no backoff",
+            applies_to_dead_letters=True,
+            label="Retry delay",
+            description="backoff after the first failed attempt; a nack's own delay overrides it",
+        )
+    )
+    retry_delay_max_ms: int | None = _option(
+        Duration(
+            minimum=1,
+            maximum=limits.DELAY_MS_MAX,
+            default=3_600_000,
+            applies_to_dead_letters=True,
+            label="Max retry delay",
+            description="longest backoff, if there is a retry delay",
+        )
+    )
+    retry_factor: int | None = _option(
+        Number(
+            minimum=1,
+            maximum=limits.RETRY_FACTOR_MAX,
+            default=2,
+            applies_to_dead_letters=True,
+            label="Retry factor",
+            description="multiplies the retry delay after each further failed attempt",
+        )
+    )
+    retry_jitter_percent: int | None = _option(
+        Number(
+            maximum=100,
+            default=20,
+            applies_to_dead_letters=True,
+            label="Retry jitter",
+            description="each backoff is longer by up to this many percent",
+        )
+    )
+    dead_letter_exchange: str | None = _option(
+        Name(
+            label="Dead-letter exchange",
+            description="exchange that receives the dead letters, in place of a dead-letter queue of its own",
+        )
+    )
+    dead_letter_routing_key: str | None = _option(
+        Name(
+            label="Dead-letter routing key",
+            description="routing key of the dead letters, which otherwise keep theirs; "
+            "without a dead-letter exchange, they go to the queues bound to this key",
+        )
+    )
+    single_active_consumer: bool | None = _option(
+        Flag(
+            applies_to_dead_letters=True,
+            label="Single active consumer",
+            description="deliver only to the oldest consumer; the next one takes over when it ends",
+        )
+    )
+    exclusive: bool | None = _option(
+        Flag(
+            is_fixed=True,
+            label="Exclusive",
+            description="allow one consumer, of the declaring user, and delete the queue when it ends, "
+            f"or if none starts within {limits.UNCLAIMED_QUEUE_MS // 1000} s",
+        )
+    )
+    auto_delete: bool | None = _option(
+        Flag(is_fixed=True, label="Auto-delete", description="delete the queue when its last consumer ends")
+    )
+    expires_ms: int | None = _option(
+        Duration(
+            minimum=limits.QUEUE_EXPIRY_MS_MIN,
+            maximum=limits.TTL_MS_MAX,
+            zero="never",
+            label="Expires when idle",
+            description="delete the queue and its messages after this long without a consumer, fetch or declaration",
+        )
+    )
+
+    def __repr__(self) -> str:
+        return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
+
+    @property
+    def ends_with_consumers(self) -> bool:
+        """Whether the queue is exclusive or auto-delete, and so belongs to the program that consumes from it."""
+        return bool(self.exclusive or self.auto_delete)
+
+    def specified(self) -> dict[str, Any]:
+        """Return the options that are specified, by name."""
+        return {each.name: value for each in FIELDS if (value := getattr(self, each.name)) is not None}
+
+    def policy(self) -> dict[str, Any]:
+        """Return the specified options that are not limits. Members of release 0.2.0 know none of them."""
+        return {each.name: value for each in POLICY_FIELDS if (value := getattr(self, each.name)) is not None}
+
+    def custom_policy(self) -> dict[str, Any]:
+        """Return the part of `policy` that differs from the built-in defaults."""
+        return {name: value for name, value in self.policy().items() if value != _POLICY_DEFAULTS[name]}
+
+    def with_defaults(self, defaults: "QueueOptions") -> "QueueOptions":
+        """Return these options, with the unspecified ones taken from `defaults`."""
+        return replace(defaults, **self.specified())
+
+    def completed(self) -> "QueueOptions":
+        """Return these options with the policy that a new queue would get. Unspecified limits stay unspecified."""
+        overflow = {"overflow": "skip"} if self.ends_with_consumers else {}  # F-11
+        return QueueOptions(**_POLICY_DEFAULTS | overflow | self.specified())
+
+    def check(self) -> None:
+        """Raise InvalidOption, a ValueError, unless every specified option is in its range."""
+        for each in FIELDS:
+            if (value := getattr(self, each.name)) is not None:
+                each.check(value)
+
+    # --- settings and definitions ---
+    @classmethod
+    def from_settings(cls, settings: Mapping[str, Any]) -> "QueueOptions":
+        """Return the cluster's default limits, given its settings by name, as numbers or as text."""
+        values: dict[str, Any] = {each.name: int(settings.get(each.setting) or each.default) for each in LIMITS}
+        return cls(**values)
+
+    @classmethod
+    def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
+        """Return the options in the definition of a queue, where a limit has its `Limit.key`."""
+        named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
+        return cls(**named | {each.name: values.get(each.name) for each in POLICY_FIELDS})
+
+    def to_keys(self) -> dict[str, Any]:
+        """Return the definition of a queue. It leaves out a default policy, so that release 0.2.0 can read it."""
+        by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
+        return by_key | self.custom_policy()
+
+    # --- protos ---
+    @classmethod
+    def from_proto(cls, options: Any) -> "QueueOptions":
+        """Return the options in the proto message QueueOptions or PartialLimits."""
+        return cls(**{described.name: value for described, value in options.ListFields()})
+
+    @classmethod
+    def from_limits(cls, message: Any) -> "QueueOptions":
+        """Return the options in the proto message QueueLimits, where only a mandatory limit can be unspecified."""
+        return cls(**{each.name: getattr(message, each.key) or (0 if each.zero else None) for each in LIMITS})
+
+    @classmethod
+    def from_queue(cls, queue: Any) -> "QueueOptions":
+        """Return all options of the proto message Queue. Members of release 0.2.0 send only its limits."""
+        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).completed()
+
+    def to_limits(self) -> dict[str, Any]:
+        """Return the fields of the proto message QueueLimits."""
+        return {each.key: value for each in LIMITS if (value := getattr(self, each.name))}
+
+    def to_request(self, defaults: "QueueOptions | None" = None) -> dict[str, Any]:
+        """Return the fields of a CreateQueueRequest, which can have only limits.
+
+        Members of release 0.2.0 read only `limits`, which cannot leave a single limit unspecified. They get
+        `defaults` for the others, or else no limit.
+        """
+        if not (specified := self.specified()):
+            return {}
+        return {"options": specified, "limits": self.with_defaults(defaults or self).to_limits()}
+
+    # --- the log ---
+    @classmethod
+    def from_stored(cls, stored: object, *, dead_letters: bool) -> "QueueOptions":
+        """Return what the limits in a command, a QueueConfig or QueueStats mean."""
+        values: dict[str, Any] = {each.name: max(0, getattr(stored, each.stored, 0)) for each in LIMITS}
+        if dead_letters and getattr(stored, "retry_limit", None) == 0:
+            values["max_attempts"] = 1  # the original API's default (N-4)
+        return cls(**values)
+
+    @classmethod
+    def from_policy(cls, policy: object) -> "QueueOptions":
+        """Return the options in a QueuePolicy."""
+        return cls(**{each.name: getattr(policy, each.name) for each in POLICY_FIELDS})
+
+    def to_stored(self) -> dict[str, Any]:
+        """Return the limits as fields of a command. All of them must be specified."""
+        return {each.stored: getattr(self, each.name) or each.stored_no_limit for each in LIMITS}
+
+
+class QueueKeywords(TypedDict, total=False):
+    """`QueueOptions` as keyword arguments, for editors and type checkers."""
+
+    max_messages: int | None
+    max_bytes: int | None
+    max_attempts: int | None
+    overflow: Overflow | None
+    message_ttl_ms: int | None
+    max_priority: int | None
+    retry_delay_ms: int | None
+    retry_delay_max_ms: int | None
+    retry_factor: int | None
+    retry_jitter_percent: int | None
+    dead_letter_exchange: str | None
+    dead_letter_routing_key: str | None
+    single_active_consumer: bool | None
+    exclusive: bool | None
+    auto_delete: bool | None
+    expires_ms: int | None
+
+
+FIELDS: Final[tuple[QueueField, ...]] = tuple(
+    replace(each.metadata["definition"], name=each.name) for each in fields(QueueOptions)
+)
+LIMITS: Final = tuple(each for each in FIELDS if isinstance(each, Limit))
+POLICY_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
+_POLICY_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in POLICY_FIELDS}
+DEFAULTS: Final = QueueOptions.from_settings({}).completed()
