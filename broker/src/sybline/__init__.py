@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from sybline.client.errors import PermissionDeniedError as PermissionDeniedError
     from sybline.client.errors import PublishError as PublishError
     from sybline.client.errors import UnavailableError as UnavailableError
+    from sybline.client.exchanges import Binding as Binding
+    from sybline.client.exchanges import ExchangeInfo as ExchangeInfo
     from sybline.client.headers import Headers as Headers
     from sybline.client.message import Confirmation as Confirmation
     from sybline.client.message import Message as Message
@@ -46,6 +48,7 @@ _MODULES = {
         "delivery": "DeadLetter Death",
         "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
         "PermissionDeniedError PublishError UnavailableError",
+        "exchanges": "Binding ExchangeInfo",
         "headers": "Headers",
         "message": "Confirmation Message",
         "publish_options": "PublishKeywords",

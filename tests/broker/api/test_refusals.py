@@ -22,6 +22,15 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     Reason.QUEUE_NOT_FOUND: ("q", (), "NOT_FOUND", "queue does not exist: 'q'"),
     Reason.BIND_QUEUE_NOT_FOUND: ("q", (), "NOT_FOUND", "queue name used does not exist: 'q'"),
     Reason.KEY_NOT_FOUND: ("k", ("k", "l"), "NOT_FOUND", "routing key does not exist: 'k', 'l'"),
+    Reason.EXCHANGE_NOT_FOUND: ("x", (), "NOT_FOUND", "exchange does not exist: 'x'"),
+    Reason.EXCHANGE_EXISTS: (
+        "x",
+        ("kind", "topic", "direct"),
+        "ALREADY_EXISTS",
+        "exchange 'x' exists with kind 'topic', asked for 'direct'",
+    ),
+    Reason.INVALID_PATTERN: ("a.*", ("words", 1), "INVALID_ARGUMENT", "topic pattern 'a.*' has more than 1 words"),
+    Reason.UNROUTABLE: ("x", ("k",), "NOT_FOUND", "exchange 'x' routes the key 'k' to no queue"),
     Reason.QUEUE_EXISTS: (
         "q",
         ("size", 5, 6),

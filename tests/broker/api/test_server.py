@@ -141,6 +141,7 @@ async def test_reflection_lists_what_is_served(channel: grpc.aio.Channel) -> Non
         "grpc.health.v1.Health",
         "grpc.reflection.v1alpha.ServerReflection",
         "sybline.v1.Accounts",
+        "sybline.v1.Exchanges",
         "sybline.v1.Admin",
         "sybline.v1.Backups",
         "sybline.v1.Queues",

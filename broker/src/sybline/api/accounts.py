@@ -33,6 +33,7 @@ from sybline.api.validation import (
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
+from sybline.state_machine.accounts.roles import has_names
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AssignRole,
@@ -182,7 +183,12 @@ class AccountMethods:
         document = _parse(request.role)
         await self._gate.admit(call, Action.CREATE_ROLE)
         command = CreateRole(
-            call.caller, document.name, request.role, document.permissions, has_patterns=document.has_patterns
+            call.caller,
+            document.name,
+            request.role,
+            document.permissions,
+            has_patterns=document.has_patterns,
+            has_names=has_names(document.permissions),
         )
         await self._gate.execute(call, command)
         if document.merged:

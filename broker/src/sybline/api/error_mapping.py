@@ -148,6 +148,18 @@ def _value(what: str | int, value: str | int) -> str | int:
     return value if is_name or isinstance(value, int) else Word(value)
 
 
+def _exchange_exists(rejected: Rejected) -> CallError:
+    what, present, asked = rejected.values
+    text, values = "exchange {} exists with {} {}, asked for {}", (rejected.subject, Word(what), present, asked)
+    return call_error("ALREADY_EXISTS", text, *values, reason=rejected.reason.name, facts={"field": what})
+
+
+def _invalid_pattern(rejected: Rejected) -> CallError:
+    what, most = rejected.values
+    text, values = "topic pattern {} has more than {} {}", (rejected.subject, most, Word(what))
+    return call_error("INVALID_ARGUMENT", text, *values, reason=rejected.reason.name, field="routing_key")
+
+
 def _full_of(unit: str) -> _Mapper:
     """Return the mapper for a queue that has reached its limit of messages or bytes."""
 
@@ -237,6 +249,10 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.QUEUE_NOT_FOUND: lambda refused: queue_not_found(refused.subject),
     Reason.BIND_QUEUE_NOT_FOUND: _text("NOT_FOUND", "queue name used does not exist: {0}"),
     Reason.KEY_NOT_FOUND: _key_not_found,
+    Reason.EXCHANGE_NOT_FOUND: _text("NOT_FOUND", "exchange does not exist: {0}"),
+    Reason.EXCHANGE_EXISTS: _exchange_exists,
+    Reason.INVALID_PATTERN: _invalid_pattern,
+    Reason.UNROUTABLE: _text("NOT_FOUND", "exchange {0} routes the key {1} to no queue"),
     Reason.QUEUE_EXISTS: _queue_exists,
     Reason.DEAD_LETTER_NAME_TAKEN: _text("ALREADY_EXISTS", "failed to create new queue: {0} exists already"),
     Reason.DEAD_LETTER_OWNED: _text(

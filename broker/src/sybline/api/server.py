@@ -18,6 +18,7 @@ from sybline.api.admin.backups import BACKUPS_SERVICE_NAME, BackupsService
 from sybline.api.admin.service import (
     ACCOUNTS_SERVICE_NAME,
     ADMIN_SERVICE_NAME,
+    EXCHANGES_SERVICE_NAME,
     QUEUES_SERVICE_NAME,
     build_admin_services,
 )
@@ -41,6 +42,7 @@ _SERVICES: Final = (
     SERVICE_NAME,
     ADMIN_SERVICE_NAME,
     QUEUES_SERVICE_NAME,
+    EXCHANGES_SERVICE_NAME,
     ACCOUNTS_SERVICE_NAME,
     STREAMS_SERVICE_NAME,
     BACKUPS_SERVICE_NAME,

@@ -51,6 +51,21 @@ def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routi
     _check_name(key, what, field, limits.QUEUE_NAME_BYTES_MAX)
 
 
+def check_exchange_name(name: str, *, field: str) -> None:
+    """Check the name of an exchange. Permissions put a `/` between it and a routing key (A-7)."""
+    if not name:
+        raise invalid(field, "exchange name cannot be empty; the default exchange has the routing keys of queues")
+    _check_name(name, "exchange name", field, limits.QUEUE_NAME_BYTES_MAX)
+    if "/" in name:
+        raise invalid(field, "exchange name must not contain '/': {}", name)
+
+
+def check_binding_key(key: str, *, field: str) -> None:
+    """Check the routing key or pattern of a binding to a named exchange. It may be empty, or `*`."""
+    if key != "*":
+        _check_name(key, "routing key", field, limits.QUEUE_NAME_BYTES_MAX)
+
+
 def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:
     label = Word(what)
     size = len(name.encode())

@@ -12,7 +12,7 @@ from typing import Any, Final
 from sybline import limits
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, Action, is_pattern
+from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, NAMED_ACTIONS, Action, is_pattern
 from sybline.state_machine.commands import Permission
 
 _ALLOW: Final = "allow"
@@ -94,9 +94,10 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
             if "," in entity:  # A comma separates entries, so `a,allow:*` would inject a permission.
                 raise BadRoleDocument("invalid entity: {} must not contain ','; give each name by itself", entity)
         entries = actions.setdefault(permission.action, [])
-        if _ACTIONS.get(permission.action) not in ADMIN_ACTIONS:
+        action, is_any = _ACTIONS.get(permission.action), {*permission.allow, *permission.deny} == {ANY}
+        if action not in ADMIN_ACTIONS or (action in NAMED_ACTIONS and not is_any):
             entries.append(show_permission(permission))
-        elif {*permission.allow, *permission.deny} != {ANY}:
+        elif not is_any:
             raise BadRoleDocument("invalid entity: {} is allowed or denied on '*', on nothing else", permission.action)
         else:
             entries.append(_DENY if permission.deny else _ALLOW)
@@ -161,15 +162,15 @@ def _parse_permission(field: str, values: Sequence[object]) -> Permission:
     for value in values:
         if not isinstance(value, str):
             raise BadRoleDocument("invalid permission: {} must be a string", field)
-        if action in ADMIN_ACTIONS:
+        if action in ADMIN_ACTIONS and not (action in NAMED_ACTIONS and ":" in value):
             entries.append((_check_verdict(value, action), ANY))
         else:
             entries += [_parse_entry(each, action) for each in value.split(",")]
     # The dicts remove duplicates and keep the document order.
     allow = dict.fromkeys(entity for verdict, entity in entries if verdict == _ALLOW)
     deny = dict.fromkeys(entity for verdict, entity in entries if verdict == _DENY)
-    if action in ADMIN_ACTIONS and deny:
-        allow = {}  # The state machine accepts only one verdict for such an action.
+    if action in ADMIN_ACTIONS and ANY in deny:
+        allow, deny = {}, {ANY: None}  # The state machine accepts only one verdict for such an action.
     return Permission(action=action.value, allow=tuple(allow), deny=tuple(deny))
 
 

@@ -14,6 +14,7 @@ from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection, OpenChannel
 from sybline.client.consumer import Consumer, check_prefetch
 from sybline.client.declarations import OPTION_METHODS, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, find_members_too_old
+from sybline.client.exchanges import ExchangeMethods
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
@@ -28,7 +29,7 @@ from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
 
-class BaseBroker(compat.BrokerAliases):
+class BaseBroker(ExchangeMethods, compat.BrokerAliases):
     """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
 
     @compat.accepts("patience_s")
@@ -274,26 +275,6 @@ class BaseBroker(compat.BrokerAliases):
         except BrokerError as error:
             if error.reason != "QUEUE_NOT_FOUND":  # otherwise an earlier attempt may have deleted it
                 raise
-
-    async def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Bind a queue to another routing key. A message is copied to every queue that is bound to its key.
-
-        Args:
-            queue: The name of the queue.
-            key: The routing key.
-            timeout: Seconds for the whole call.
-        """
-        await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
-
-    async def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Remove a binding. The last binding of a queue cannot be removed.
-
-        Args:
-            queue: The name of the queue.
-            key: The routing key.
-            timeout: Seconds for the whole call.
-        """
-        await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def purge(self, queue: str, *, timeout: float | None = None) -> int:
         """Delete all messages of a queue except unacked ones, and return how many were deleted.

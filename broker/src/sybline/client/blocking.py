@@ -16,6 +16,7 @@ from weakref import finalize
 from sybline.client import compat, forks
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
+from sybline.client.blocking_exchanges import BlockingExchangeMethods
 from sybline.client.errors import BrokerError, ClosedError
 from sybline.client.frame import MESSAGE_COST, Skipped
 from sybline.client.headers import NO_HEADERS, Headers
@@ -142,7 +143,7 @@ def _flush_all() -> None:
         runtime.flush()
 
 
-class BlockingBroker(compat.BrokerAliases):
+class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
     """A synchronous connection to a cluster, with automatic failover. Use it in a `with` block, or call `close`.
 
     Its methods are those of `Broker`, which documents their parameters. After a fork, the child process reconnects
@@ -275,14 +276,6 @@ class BlockingBroker(compat.BrokerAliases):
     def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages. It is not an error if the queue does not exist."""
         self._loop.run(self._here.delete_queue, name, timeout=timeout)
-
-    def bind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Bind a queue to another routing key."""
-        self._loop.run(self._here.bind, queue, key, timeout=timeout)
-
-    def unbind(self, queue: str, key: str, *, timeout: float | None = None) -> None:
-        """Remove a binding. The last binding of a queue cannot be removed."""
-        self._loop.run(self._here.unbind, queue, key, timeout=timeout)
 
     def purge(self, queue: str, *, timeout: float | None = None) -> int:
         """Delete all messages of a queue except unacked ones, and return how many were deleted."""

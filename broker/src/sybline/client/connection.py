@@ -24,7 +24,15 @@ from sybline.client.errors import (
     read_reason,
 )
 from sybline.client.status import Status
-from sybline.v1 import accounts_pb2, accounts_pb2_grpc, admin_pb2_grpc, mq_pb2, mq_pb2_grpc, queues_pb2_grpc
+from sybline.v1 import (
+    accounts_pb2,
+    accounts_pb2_grpc,
+    admin_pb2_grpc,
+    exchanges_pb2_grpc,
+    mq_pb2,
+    mq_pb2_grpc,
+    queues_pb2_grpc,
+)
 
 T = TypeVar("T")
 Metadata = tuple[tuple[str, str], ...]
@@ -428,6 +436,7 @@ class _Member:
         self._admin = admin_pb2_grpc.AdminStub(channel)  # type: ignore[no-untyped-call]  # generated
         self._by_subject = {
             "Accounts": accounts_pb2_grpc.AccountsStub(channel),  # type: ignore[no-untyped-call]  # generated
+            "Exchanges": exchanges_pb2_grpc.ExchangesStub(channel),  # type: ignore[no-untyped-call]  # generated
             "Queues": queues_pb2_grpc.QueuesStub(channel),  # type: ignore[no-untyped-call]  # generated
         }
 

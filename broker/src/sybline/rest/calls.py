@@ -18,7 +18,7 @@ from sybline.api.errors import BYTES_MAX, CallError, call_error
 from sybline.api.validation import too_large
 from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
-from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, mq_pb2, queues_pb2
 
 Build = Callable[[bytes], bytes]  # Converts an HTTP body to an encoded protobuf request.
 STATUSES: Final = {
@@ -44,6 +44,7 @@ _FETCH: Final = "/MQ.MQEndpoints/GetMessages"
 SERVICES: Final = {
     "Messages": mq_pb2.DESCRIPTOR.services_by_name["MQEndpoints"],
     "Queues": queues_pb2.DESCRIPTOR.services_by_name["Queues"],
+    "Exchanges": exchanges_pb2.DESCRIPTOR.services_by_name["Exchanges"],
     "Accounts": accounts_pb2.DESCRIPTOR.services_by_name["Accounts"],
     "Admin": admin_pb2.DESCRIPTOR.services_by_name["Admin"],
 }

@@ -38,15 +38,19 @@ _REQUIRED: Final = {
     "sybline.v1.ApplyUserRequest": "username owner",
     "sybline.v1.AssignRoleRequest": "username role",
     "sybline.v1.BindQueueRequest": "name routing_key",
+    "sybline.v1.BindRequest": "exchange",
     "sybline.v1.CheckAccessRequest": "action",
+    "sybline.v1.CreateExchangeRequest": "name kind",
     "sybline.v1.ConfigureQueueRequest": "name options",
     "sybline.v1.CreateQueueRequest": "name",
     "sybline.v1.CreateUserRequest": "username password",
     "sybline.v1.DeclareQueueRequest": "name",
+    "sybline.v1.DeleteExchangeRequest": "name",
     "sybline.v1.DeleteOwnedQueueRequest": "name expected_owner",
     "sybline.v1.DeleteQueueRequest": "name",
     "sybline.v1.DeleteRoleRequest": "name",
     "sybline.v1.DeleteUserRequest": "username",
+    "sybline.v1.GetExchangeRequest": "name",
     "sybline.v1.GetQueueRequest": "name",
     "sybline.v1.IdentifyMemberRequest": "address",
     "sybline.v1.MayStopRequest": "id",
@@ -63,6 +67,8 @@ _REQUIRED: Final = {
     "sybline.v1.TakeMessagesRequest": "expected_version",
     "sybline.v1.UnassignRoleRequest": "username role",
     "sybline.v1.UnbindQueueRequest": "name routing_key",
+    "sybline.v1.UnbindRequest": "exchange",
+    "sybline.v1.UpdateExchangeRequest": "name alternate",
     "sybline.v1.UpdateMemberRequest": "id address expected_version",
     "sybline.v1.UpdateQueueRequest": "name limits",
 }
@@ -77,10 +83,13 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "access": {"producers": ["shop"], "consumers": ["role:CONSUMER"]},
     "action": "GetMessages",
     "address": "orders-3.orders:1111",
+    "alternate": "unrouted",
     "amount": 10,
     "data": "aGVsbG8=",
+    "exchange": "events",
     "expected_version": "4",
     "id": "2",
+    "kind": "EXCHANGE_KIND_TOPIC",
     "limits": {"messages": 500_000},
     "name": "orders",
     "newPassword": "correct horse",
@@ -193,7 +202,9 @@ def _describe_required(message: Descriptor, field: Any) -> Mapping[str, Any]:
     described: dict[str, Any] = {}
     if field.is_repeated:
         described["minItems"] = 1
-    elif is_text:
+    elif field.enum_type is not None:
+        described["enum"] = [value.name for value in field.enum_type.values if value.number]
+    elif is_text and not field.has_presence:
         described["minLength"] = 1
     elif not field.has_presence:
         described |= {"minimum": 1} if field.type == FieldDescriptor.TYPE_UINT32 else {"pattern": "^0*[1-9][0-9]*$"}

@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
-from sybline.state_machine.actions import Action
+from sybline.state_machine.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
@@ -41,14 +41,15 @@ def authenticate(state: State, caller: Caller) -> Rejected | None:
 def authorise(state: State, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:
     """Return a rejection unless the caller may perform the action on all the entities.
 
-    Administrative actions have no entity. The rejection names the first entity that is denied.
+    Most administrative actions have no entity. The rejection names the first entity that is denied.
     """
     rejected = authenticate(state, caller)
     if rejected is not None:
         return rejected
     grant = state.accounts.grants_of(caller.user).get(action)
     if grant is None:
-        return forbidden(action, entities[0] if entities else "")
+        # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
+        return forbidden(action, entities[0] if entities and action not in NAMED_ACTIONS else "")
     if not grant.is_unlimited:
         for entity in entities:
             if not grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE):

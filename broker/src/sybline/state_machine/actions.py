@@ -22,8 +22,8 @@ class Action(StrEnum):
     # on a routing key
     SUBMIT_MESSAGE = "SubmitMessage"
     SUBMIT_BATCHED_MESSAGES = "SubmitBatchedMessages"
-    # on nothing in particular
-    CREATE_QUEUE = "CreateQueue"
+    # on nothing in particular, except for NAMED_ACTIONS
+    CREATE_QUEUE = "CreateQueue"  # and exchanges
     DELETE_QUEUE = "DeleteQueue"
     CREATE_USER = "CreateUser"
     DELETE_USER = "DeleteUser"
@@ -50,6 +50,9 @@ QUEUE_ACTIONS: Final = (
 KEY_ACTIONS: Final = (Action.SUBMIT_MESSAGE, Action.SUBMIT_BATCHED_MESSAGES)
 ENTITY_ACTIONS: Final = (*QUEUE_ACTIONS, *KEY_ACTIONS)
 ADMIN_ACTIONS: Final = tuple(action for action in Action if action not in ENTITY_ACTIONS)
+# The admin actions that roles may also allow or deny by name, from state version NAMES_SINCE on.
+NAMED_ACTIONS: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
+NAMES_SINCE: Final = 3
 
 
 def is_pattern(entity: str) -> bool:

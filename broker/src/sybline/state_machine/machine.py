@@ -14,9 +14,10 @@ from sybline.state_machine.accounts import login, restore
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.queues import acks, dead_letters, leasing, publishing
+from sybline.state_machine.queues import acks, dead_letters, exchange_admin, leasing, publishing
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.read import StateReads
+from sybline.state_machine.read_exchanges import ExchangeReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.state import Loss, State
 
@@ -62,6 +63,11 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ConfigureQueue: queues.decide_configure_queue,
     commands.SetQueueOwner: owned.decide_set_queue_owner,
     commands.DeleteOwnedQueue: owned.decide_delete_owned_queue,
+    commands.DeclareExchange: exchange_admin.decide_declare_exchange,
+    commands.ConfigureExchange: exchange_admin.decide_configure_exchange,
+    commands.DeleteExchange: exchange_admin.decide_delete_exchange,
+    commands.AddBinding: exchange_admin.decide_add_binding,
+    commands.RemoveBinding: exchange_admin.decide_remove_binding,
     commands.BootstrapAdmin: accounts.decide_bootstrap_admin,
     commands.CreateUser: accounts.decide_create_user,
     commands.DeleteUser: accounts.decide_delete_user,
@@ -87,7 +93,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 }
 
 
-class StateMachine(StateReads):
+class StateMachine(StateReads, ExchangeReads):
     """A deterministic function of the committed log."""
 
     def __init__(self) -> None:

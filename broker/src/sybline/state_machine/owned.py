@@ -42,7 +42,7 @@ def _check_owner(subject: str, owner: Owner | None, *expected: str) -> Rejected 
 # --- queues ---
 def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) -> Decision:
     """Decide a compare-and-set of a queue's owner (M-1). A dead-letter queue has the owner of its queue."""
-    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)
@@ -96,7 +96,7 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     rejected = _check_apply(state, command) or _check_roles(state, command)
     if rejected is not None:
         return rejected
-    roles.check_permissions(command.permissions)
+    roles.check_permissions(command.permissions, state.version)
     own = Role(own_role(command.username), command.raw, command.permissions)
 
     def change() -> AnyReply:

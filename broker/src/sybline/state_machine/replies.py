@@ -57,6 +57,8 @@ class Reason(StrEnum):
     USER_PROTECTED = "user_protected"  # (user)
     # delivery features, from state version 3 on
     EXCHANGE_NOT_FOUND = "exchange_not_found"  # (exchange)
+    EXCHANGE_EXISTS = "exchange_exists"  # (exchange; values: field, value of the exchange, asked value)
+    INVALID_PATTERN = "invalid_pattern"  # (pattern; values: what it has too many of, the limit)
     UNROUTABLE = "unroutable"  # (exchange; values: routing key) no binding matches
     SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`
     DELAY_TOO_LONG = "delay_too_long"  # (values: the delay that `deliver_at_ms` means, the limit)

@@ -17,7 +17,7 @@ from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
 from sybline.state_machine.accounts.listing import ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
-from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.accounts.roles import ROOT, has_names
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteRole, EndSessions, Permission, RenewSession, ReplaceRole
 from sybline.state_machine.replies import Moved, Reason, Rejected, SessionOpened
@@ -184,7 +184,8 @@ class AccountAdministration:
         """Create a role or replace its permissions (A-6), which are validated like a role document."""
         raw, document = parse_rights(request.name, request.rights)
         await self._gate.admit(call, Action.CREATE_ROLE)
-        await self._gate.execute(call, ReplaceRole(call.caller, document.name, raw, document.permissions))
+        command = ReplaceRole(call.caller, document.name, raw, document.permissions, has_names(document.permissions))
+        await self._gate.execute(call, command)
         return b""
 
     async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> bytes:

@@ -38,7 +38,7 @@ class OwnerMethods:
             raise invalid("owner", "owner is required; one without a name removes the owner")
         _check_text(request.expected_owner, field="expected_owner")
         command = SetQueueOwner(call.caller, request.name, _read_owner(request.owner), request.expected_owner)
-        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, command)
         return b""
 
@@ -47,7 +47,7 @@ class OwnerMethods:
         check_queue_name(request.name, field="name")
         _check_text(request.expected_owner, field="expected_owner", is_required=True)
         command = DeleteOwnedQueue(call.caller, request.name, request.expected_owner, request.if_empty)
-        await self._gate.admit(call, Action.DELETE_QUEUE)
+        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
         await self._gate.execute(call, command)
         return b""
 

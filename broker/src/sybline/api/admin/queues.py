@@ -1,10 +1,11 @@
 """Queues, their bindings and access lists: one half of the service sybline.v1.Queues."""
 
 from collections.abc import Iterable
-from typing import Final, Literal
+from typing import Literal
 
 from sybline.api.admin.option_requests import naming_invalid_options, read_creation, read_limits, read_requested
 from sybline.api.admin.paging import paginate_names
+from sybline.api.admin.visibility import sees_queue
 from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiContext
@@ -16,13 +17,9 @@ from sybline.queue_options import LIMITS, QueueOptions
 from sybline.state_machine.access import ROLE_PREFIX
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
-from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import DEFAULT_POLICY
 from sybline.state_machine.read import QueueStats
 from sybline.v1 import queues_pb2 as pb
-
-_SEES_ALL: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
-_SEES_ONE: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
 
 
 class QueueAdministration:
@@ -41,8 +38,8 @@ class QueueAdministration:
         await self._gate.catch_up(call)
         machine, user = self._machine(), call.caller.user
         names = machine.queue_names(request.prefix)
-        if not _sees_all(machine, user):
-            names = [name for name in names if _sees(machine, user, name)]
+        if not machine.permits(user, Action.MANAGE_CLUSTER):
+            names = [name for name in names if sees_queue(machine, user, name)]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
             queues=map(self._describe_queue, page), next_page_token=following, total=len(names)
@@ -53,7 +50,7 @@ class QueueAdministration:
         check_queue_name(request.name, field="name")
         await self._gate.catch_up(call)
         machine, user = self._machine(), call.caller.user
-        if not _sees_all(machine, user) and not _sees(machine, user, request.name):
+        if not sees_queue(machine, user, request.name):
             raise forbidden(Action.PEEK_QUEUE, request.name)
         consumers = await self._consumers.list_consumers(call, request.name) if request.with_consumers else []
         queue = self._describe_queue(request.name)
@@ -94,9 +91,9 @@ class QueueAdministration:
         keys = request.routing_keys or (request.name,)
         for key in keys:
             check_routing_key(key, field="routing_keys")
-        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         if len(keys) > 1:
-            await self._gate.admit(call, Action.ADD_ROUTING_KEY)
+            await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)
         existing = self._machine().queue(request.name)
         limits = resolve_limits(requested, existing, self._settings.queue_defaults())
@@ -115,7 +112,7 @@ class QueueAdministration:
         requested = read_requested(request.options)
         if not requested.specified():
             raise invalid("options", "options must specify at least one option to change")
-        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
         if (queue := self._machine().queue(request.name)) is None:
             raise queue_not_found(request.name)
@@ -130,28 +127,28 @@ class QueueAdministration:
         check_queue_name(request.name, field="name")
         _check_given(request, "limits")
         options = read_limits(request.limits).with_defaults(self._settings.queue_defaults())
-        await self._gate.admit(call, Action.CREATE_QUEUE)
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
         return pb.UpdateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
 
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
         check_queue_name(request.name, field="name")
-        await self._gate.admit(call, Action.DELETE_QUEUE)
+        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
         await self._gate.execute(call, DeleteQueue(call.caller, request.name))
         return b""
 
     async def bind_queue(self, call: Call, request: pb.BindQueueRequest) -> bytes:
         """Bind a queue to a routing key (R-3)."""
         _check_binding(request)
-        await self._gate.admit(call, Action.ADD_ROUTING_KEY)
+        await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, request.routing_key))
         await self._gate.execute(call, Bind(call.caller, request.name, request.routing_key))
         return b""
 
     async def unbind_queue(self, call: Call, request: pb.UnbindQueueRequest) -> bytes:
         """Unbind a queue from a routing key (R-4)."""
         _check_binding(request)
-        await self._gate.admit(call, Action.DELETE_ROUTING_KEY)
+        await self._gate.admit(call, Action.DELETE_ROUTING_KEY, (request.name, request.routing_key))
         await self._gate.execute(call, Unbind(call.caller, request.name, request.routing_key))
         return b""
 
@@ -229,14 +226,6 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
 def _age_ms(at_ms: int | None, now_ms: int) -> int:
     """Return the time since an event as the API shows it: 0 means that there was none."""
     return 0 if at_ms is None else max(1, now_ms - at_ms)
-
-
-def _sees_all(machine: StateMachine, user: str) -> bool:
-    return any(machine.permits(user, action) for action in _SEES_ALL)
-
-
-def _sees(machine: StateMachine, user: str, queue: str) -> bool:
-    return any(machine.permits(user, action, queue) for action in _SEES_ONE)
 
 
 def _check_given(request: pb.UpdateQueueRequest | pb.SetQueueAccessRequest, field: Literal["limits", "access"]) -> None:

@@ -1,10 +1,11 @@
-"""The method tables of sybline.v1.Admin, Queues and Accounts."""
+"""The method tables of sybline.v1.Admin, Queues, Exchanges and Accounts."""
 
 from collections.abc import Iterator
 from typing import Any, Final
 
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
+from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
 from sybline.api.admin.owned import OwnerMethods
@@ -16,11 +17,12 @@ from sybline.api.context import ApiContext
 from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.gate import Gate
-from sybline.v1 import accounts_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, exchanges_pb2, queues_pb2
 from sybline.v1 import admin_pb2 as admin
 
 ADMIN_SERVICE_NAME: Final = "sybline.v1.Admin"
 QUEUES_SERVICE_NAME: Final = "sybline.v1.Queues"
+EXCHANGES_SERVICE_NAME: Final = "sybline.v1.Exchanges"
 ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 
@@ -31,7 +33,7 @@ def build_admin_services(
     bodies: BodyReader,
     consumers: ConsumerDirectory | None = None,
 ) -> tuple[Service, ...]:
-    """Return the three services. `consumers` may be None if no other service runs, so that nothing consumes."""
+    """Return the four services. `consumers` may be None if no other service runs, so that nothing consumes."""
     consumers = consumers or ConsumerDirectory(parts)
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)
@@ -43,6 +45,7 @@ def build_admin_services(
     return (
         Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
+        Service(EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(parts, gate))),
         Service(
             ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts), owned)
         ),
@@ -68,6 +71,18 @@ def _queue_methods(
     yield Method("RedriveMessages", pb.RedriveMessagesRequest.FromString, messages.redrive_messages)
     yield Method("SetQueueOwner", pb.SetQueueOwnerRequest.FromString, owned.set_queue_owner)
     yield Method("DeleteOwnedQueue", pb.DeleteOwnedQueueRequest.FromString, owned.delete_owned_queue)
+
+
+def _exchange_methods(exchanges: ExchangeAdministration) -> Iterator[Method[Any]]:
+    pb = exchanges_pb2
+    yield Method("ListExchanges", pb.ListExchangesRequest.FromString, exchanges.list_exchanges)
+    yield Method("GetExchange", pb.GetExchangeRequest.FromString, exchanges.get_exchange)
+    yield Method("CreateExchange", pb.CreateExchangeRequest.FromString, exchanges.create_exchange)
+    yield Method("UpdateExchange", pb.UpdateExchangeRequest.FromString, exchanges.update_exchange)
+    yield Method("DeleteExchange", pb.DeleteExchangeRequest.FromString, exchanges.delete_exchange)
+    yield Method("ListBindings", pb.ListBindingsRequest.FromString, exchanges.list_bindings)
+    yield Method("Bind", pb.BindRequest.FromString, exchanges.bind)
+    yield Method("Unbind", pb.UnbindRequest.FromString, exchanges.unbind)
 
 
 def _account_methods(accounts: AccountAdministration, owned: OwnerMethods) -> Iterator[Method[Any]]:

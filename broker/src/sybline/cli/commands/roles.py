@@ -13,7 +13,8 @@ examples:
   sybline roles put auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
   sybline users assign ann auditor
 
-ACTION is an action such as SubmitMessage. NAME is a queue or a routing key; `a*` matches all names that begin with a.
+ACTION is an action such as SubmitMessage. NAME is a queue, an exchange, a routing key or EXCHANGE/KEY; `a*` matches all
+names that begin with a.
 """
 _SESSION_EXAMPLES: Final = """\
 examples:

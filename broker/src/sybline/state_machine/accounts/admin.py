@@ -180,7 +180,7 @@ def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decisio
         return Rejected(Reason.ROLE_EXISTS, command.name)
     if state.accounts.created_roles() >= limits.ROLES_MAX:
         return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,))
-    roles.check_permissions(command.permissions)
+    roles.check_permissions(command.permissions, state.version)
     role = Role(command.name, command.raw, command.permissions)
 
     def change() -> AnyReply:
@@ -211,7 +211,7 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
         rejected = authorise(state, command.caller, Action.ASSIGN_ROLE, ())
         if rejected is not None:
             return rejected
-    roles.check_permissions(command.permissions)
+    roles.check_permissions(command.permissions, state.version)
     role = Role(command.name, command.raw, command.permissions)
     if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out(role):
         return Rejected(Reason.LAST_ROOT)

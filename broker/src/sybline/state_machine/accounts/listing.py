@@ -111,7 +111,9 @@ def explain(state: State, user: str, action: Action, entity: str) -> Denial | No
         if queue is not None and not access.may_consume(state, queue, user):
             return Denial(queue.name)
     elif action in KEY_ACTIONS:
-        for queue in state.routing.keys.get(entity) or ():
+        exchange, separator, key = entity.partition("/")
+        routed = state.exchanges.route(exchange, key) if separator else None
+        for queue in (*(state.routing.keys.get(entity) or ()), *(routed or ())):
             if not access.may_produce(state, queue, user):
                 return Denial(queue.name)
     return None

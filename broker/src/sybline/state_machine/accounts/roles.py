@@ -6,7 +6,15 @@ A role can be replaced as a whole, and deleted once no user has it. Built-in rol
 from collections.abc import Iterable, Sequence
 from typing import Final, TypeAlias
 
-from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, ENTITY_ACTIONS, Action, is_pattern
+from sybline.state_machine.actions import (
+    ADMIN_ACTIONS,
+    ANY,
+    ENTITY_ACTIONS,
+    NAMED_ACTIONS,
+    NAMES_SINCE,
+    Action,
+    is_pattern,
+)
 from sybline.state_machine.commands import Permission
 
 PATTERNS_SINCE: Final = 2  # Before this state version, `a*` is the literal name of a queue or key.
@@ -77,6 +85,26 @@ class Grant:
                 return True
         return with_patterns and any(each.match(entity) for each in self._allowed_patterns)
 
+    def denies(self, entity: str) -> bool:
+        """Return whether a deny names the entity, or has a pattern that matches it."""
+        return any(entity in names for names in self._denied) or any(e.match(entity) for e in self._denied_patterns)
+
+    def covers(self, prefix: str) -> bool:
+        """Return whether the action is allowed on every name that begins with the prefix (A-7)."""
+        is_allowed = self._allows_any or any(each.match(prefix) for each in self._allowed_patterns)
+        return is_allowed and not _overlap(self._denied, self._denied_patterns, prefix)
+
+    def allows_some(self, prefix: str) -> bool:
+        """Return whether a name with the prefix is allowed, and no deny pattern includes all such names."""
+        is_allowed = self._allows_any or _overlap(self._allowed, self._allowed_patterns, prefix)
+        return is_allowed and not any(each.match(prefix) for each in self._denied_patterns)
+
+
+def _overlap(names: Iterable[frozenset[str]], patterns: Iterable[Entities], prefix: str) -> bool:
+    """Return whether the entities include any name that begins with the prefix."""
+    is_longer = any(name.startswith(prefix) for each in names for name in each)
+    return is_longer or any(each.match(prefix) for each in patterns)
+
 
 Grants: TypeAlias = dict[str, Grant]  # Keyed by action. A missing action is denied on every entity.
 
@@ -98,7 +126,12 @@ def grants_of(roles: Iterable[Role]) -> Grants:
     }
 
 
-def check_permissions(permissions: tuple[Permission, ...]) -> None:
+def has_names(permissions: Iterable[Permission]) -> bool:
+    """Return whether one of NAMED_ACTIONS is allowed or denied by name, which needs state version NAMES_SINCE."""
+    return any(each.action in NAMED_ACTIONS and (*each.allow, *each.deny) != (ANY,) for each in permissions)
+
+
+def check_permissions(permissions: tuple[Permission, ...], version: int) -> None:
     """Raise ValueError unless the API has checked the permissions: known actions, each once, with fitting entities."""
     actions = [Action(permission.action) for permission in permissions]
     if len(set(actions)) < len(actions):
@@ -107,7 +140,8 @@ def check_permissions(permissions: tuple[Permission, ...]) -> None:
         entities = (*permission.allow, *permission.deny)
         if not entities or not all(entities):
             raise ValueError(f"permission {action} without entity")
-        if action in ADMIN_ACTIONS and entities != (ANY,):
+        takes_names = action in NAMED_ACTIONS and version >= NAMES_SINCE
+        if action in ADMIN_ACTIONS and not takes_names and entities != (ANY,):
             raise ValueError(f"permission {action} takes no entity")
 
 

@@ -18,4 +18,6 @@ from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
 from sybline.state_machine.commands.sessions import *
 
-AnyCommand: TypeAlias = MessageCommand | QueueCommand | AccountCommand | SessionCommand | BatchCommand | ClusterCommand
+AnyCommand: TypeAlias = (
+    MessageCommand | QueueCommand | ExchangeCommand | AccountCommand | SessionCommand | BatchCommand | ClusterCommand
+)

@@ -65,7 +65,8 @@ class CreateRole(Command, frozen=True, tag=36):
     permissions: tuple["Permission", ...]
     # An entity is a pattern, which release 0.1.0 would read as a name. The field only requires state version 2.
     has_patterns: bool = False
-    fields_since = {"has_patterns": 2}
+    has_names: bool = False  # See `roles.has_names`. The field only requires state version 3.
+    fields_since = {"has_patterns": 2, "has_names": 3}
 
 
 class ReplaceRole(Command, frozen=True, tag=42):
@@ -75,11 +76,13 @@ class ReplaceRole(Command, frozen=True, tag=42):
     name: str
     raw: str
     permissions: tuple["Permission", ...]
+    has_names: bool = False
     since = 2
+    fields_since = {"has_names": 3}
 
 
 class Permission(Stored, frozen=True):
-    """The part of a role about one action. For admin actions use `*` as the only entity."""
+    """The part of a role about one action. An action that takes no names has `*` as its only entity."""
 
     action: str
     allow: tuple[str, ...]  # "*" matches any entity. From version 2 on, "a*" matches a prefix.

@@ -1,10 +1,9 @@
 """Commands that manage exchanges and their bindings (R-7). Their tags are 80 to 95."""
 
-from typing import Literal, TypeAlias
+from typing import TypeAlias
 
+from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine.commands.base import Caller, Command
-
-ExchangeKind: TypeAlias = Literal["direct", "fanout", "topic"]
 
 
 class DeclareExchange(Command, frozen=True, tag=80):

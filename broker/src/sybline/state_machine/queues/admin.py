@@ -23,6 +23,7 @@ from sybline.state_machine.queues import dead_letters, leasing, peeking
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.topology_access import authorise_declaration, authorise_options
 
 _NO_RETRY_LIMIT = -1
 
@@ -30,7 +31,7 @@ _NO_RETRY_LIMIT = -1
 # --- queues ---
 def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Decision:
     """Decide CreateQueue, with the dead-letter queue and the binding (Q-1)."""
-    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    rejected = authorise_declaration(state, command)
     if rejected is not None:
         return rejected
     config = QueueConfig(command.size, command.retry_limit, command.dead_letter, command.max_bytes)
@@ -93,7 +94,7 @@ def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyRepl
 
 def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) -> Decision:
     """Decide new limits for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
-    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, ())
+    rejected = authorise_options(state, command.caller, command.queue, command.policy)
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)
@@ -116,7 +117,7 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
     """Decide DeleteQueue (Q-4, Q-5)."""
-    rejected = authorise(state, command.caller, Action.DELETE_QUEUE, ())
+    rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)
@@ -197,7 +198,7 @@ def _remove_unleased(state: State, queue: Queue) -> None:
 # --- bindings ---
 def _check_binding_limits(state: State, key: str) -> Rejected | None:
     """Return the rejection if another binding for this key would exceed a limit, or else None."""
-    if state.routing.bindings >= limits.BINDINGS_MAX:
+    if state.routing.bindings + len(state.exchanges.bindings) >= limits.BINDINGS_MAX:
         return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
     if len(state.routing.keys.get(key) or ()) >= limits.QUEUES_PER_KEY_MAX:
         return Rejected(Reason.LIMIT, "queues of a routing key", (limits.QUEUES_PER_KEY_MAX,))
@@ -206,7 +207,7 @@ def _check_binding_limits(state: State, key: str) -> Rejected | None:
 
 def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
     """Decide AddRoutingKey (R-3)."""
-    rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, ())
+    rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)
@@ -227,7 +228,7 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
 
 def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
     """Decide DeleteRoutingKey (R-4, R-6)."""
-    rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, ())
+    rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
     queue = state.queues.get(command.queue)

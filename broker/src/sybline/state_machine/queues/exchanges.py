@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.commands import ExchangeKind
+from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues import topics
 from sybline.state_machine.queues.queue import Queue
@@ -34,7 +34,7 @@ class Binding(NamedTuple):
 class Exchange:
     """An exchange with the index of its bindings, which is computed."""
 
-    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns")
+    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns", "sorted")
 
     def __init__(self, name: str, kind: ExchangeKind, alternate: str) -> None:
         self.name = name
@@ -43,6 +43,7 @@ class Exchange:
         self.bindings = 0
         self.keys: dict[str, dict[Binding, None]] = {}  # by `index_key`
         self.patterns = topics.TopicTrie()  # the keys that have wildcards
+        self.sorted: tuple[Binding, ...] | None = None  # It is kept for the next page of a listing.
 
     def index_key(self, routing_key: str) -> str:
         """Return the key under which a binding is found. A fanout exchange ignores routing keys."""
@@ -60,9 +61,11 @@ class Exchange:
                 found += self.keys[pattern]
         return found
 
-    def own_bindings(self) -> list[Binding]:
+    def own_bindings(self) -> tuple[Binding, ...]:
         """Return the bindings whose source it is, sorted."""
-        return sorted(binding for bindings in self.keys.values() for binding in bindings)
+        if self.sorted is None:
+            self.sorted = tuple(sorted(binding for bindings in self.keys.values() for binding in bindings))
+        return self.sorted
 
 
 _exchanges_decoder = msgpack.Decoder(list[tuple[str, ExchangeKind, str]])
@@ -166,6 +169,7 @@ class Exchanges:
             exchange.patterns.add(key)
         exchange.keys.setdefault(key, {})[binding] = None
         exchange.bindings += 1
+        exchange.sorted = None
         self._incoming.setdefault((binding.destination, binding.to_exchange), {})[binding] = None
 
     def unbind(self, binding: Binding) -> None:
@@ -173,6 +177,7 @@ class Exchanges:
         self.bindings.remove(binding)
         exchange = self.named[binding.exchange]
         exchange.bindings -= 1
+        exchange.sorted = None
         key = exchange.index_key(binding.routing_key)
         del exchange.keys[key][binding]
         if not exchange.keys[key]:

@@ -1,0 +1,170 @@
+"""The methods of sybline.v1.Exchanges: exchanges and their bindings (R-7)."""
+
+from functools import cache, partial
+from itertools import islice
+from typing import Final
+
+from sybline.api.admin.paging import paginate_names, read_page_size
+from sybline.api.admin.visibility import manages, sees_queue
+from sybline.api.call import Call
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import forbidden, rejection_error
+from sybline.api.gate import Gate
+from sybline.api.validation import check_binding_key, check_exchange_name, check_queue_name, invalid
+from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
+from sybline.state_machine.queues.exchanges import Binding
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.topology_access import binding_entities
+from sybline.v1 import exchanges_pb2 as pb
+
+_BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
+_SEPARATOR: Final = ","  # It joins the fields of a page token. No name contains it.
+
+
+class ExchangeAdministration:
+    """The handlers."""
+
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
+        self._machine = parts.machine
+        self._gate = gate
+
+    # --- reads ---
+    async def list_exchanges(self, call: Call, request: pb.ListExchangesRequest) -> bytes:
+        """Return a page of the exchanges that the caller may see."""
+        await self._catch_up(call)
+        names = [name for name in self._machine().exchange_names(request.prefix) if self._sees(call, name)]
+        page, following = paginate_names(names, request.page_size, request.page_token)
+        return pb.ListExchangesResponse(
+            exchanges=map(self._describe, page), next_page_token=following, total=len(names)
+        ).SerializeToString()
+
+    async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
+        """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
+        check_exchange_name(request.name, field="name")
+        await self._catch_up(call)
+        if not self._sees(call, request.name):
+            raise forbidden(Action.CREATE_QUEUE, request.name)
+        return pb.GetExchangeResponse(exchange=self._describe(request.name)).SerializeToString()
+
+    async def list_bindings(self, call: Call, request: pb.ListBindingsRequest) -> bytes:
+        """Return a page of the bindings that the caller may see."""
+        if request.exchange:
+            check_exchange_name(request.exchange, field="exchange")
+        if request.queue:
+            check_queue_name(request.queue, field="queue")
+        size, after = read_page_size(request.page_size), _read_token(request.page_token)
+        await self._catch_up(call)
+        machine, user = self._machine(), call.caller.user
+        is_managed, is_seen = cache(partial(manages, machine, user)), cache(partial(sees_queue, machine, user))
+        visible = (
+            each
+            for each in machine.bindings(after, exchange=request.exchange, queue=request.queue)
+            if is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination)
+        )
+        page = list(islice(visible, size + 1))
+        following = _write_token(page[size - 1]) if len(page) > size else ""
+        shown = map(_show_binding, page[:size])
+        return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
+
+    async def _catch_up(self, call: Call) -> None:
+        """Wait for the leader's state, in which the caller's user may be deleted."""
+        await self._gate.catch_up(call)
+        if not self._machine().has_session(call.caller):
+            raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
+
+    def _sees(self, call: Call, name: str) -> bool:
+        machine, user = self._machine(), call.caller.user
+        return manages(machine, user, name) or machine.may_bind_to(user, name)
+
+    def _describe(self, name: str) -> pb.Exchange:
+        found = self._machine().exchange(name)
+        if found is None:
+            raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
+        return pb.Exchange(
+            name=name, kind=kind_to_proto(found.kind), alternate=found.alternate, bindings=found.bindings
+        )
+
+    # --- changes ---
+    async def create_exchange(self, call: Call, request: pb.CreateExchangeRequest) -> bytes:
+        """Create an exchange."""
+        _check_names(request)
+        try:
+            kind = kind_from_proto(request.kind)
+        except ValueError as error:
+            raise invalid("kind", str(error)) from error
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.execute(call, DeclareExchange(call.caller, request.name, kind, request.alternate))
+        return b""
+
+    async def update_exchange(self, call: Call, request: pb.UpdateExchangeRequest) -> bytes:
+        """Change or remove the alternate of an exchange."""
+        _check_names(request)
+        if not request.HasField("alternate"):
+            raise invalid("alternate", "alternate is required; an empty one removes the alternate")
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        await self._gate.execute(call, ConfigureExchange(call.caller, request.name, request.alternate))
+        return b""
+
+    async def delete_exchange(self, call: Call, request: pb.DeleteExchangeRequest) -> bytes:
+        """Delete an exchange and its bindings."""
+        check_exchange_name(request.name, field="name")
+        await self._gate.admit(call, Action.DELETE_QUEUE, (request.name,))
+        await self._gate.execute(call, DeleteExchange(call.caller, request.name))
+        return b""
+
+    async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
+        """Bind a queue or an exchange to an exchange."""
+        command = AddBinding(call.caller, *_read_binding(request))
+        await self._gate.admit(call, Action.ADD_ROUTING_KEY, binding_entities(command))
+        await self._gate.execute(call, command)
+        return b""
+
+    async def unbind(self, call: Call, request: pb.UnbindRequest) -> bytes:
+        """Remove a binding."""
+        command = RemoveBinding(call.caller, *_read_binding(request))
+        await self._gate.admit(call, Action.DELETE_ROUTING_KEY, binding_entities(command))
+        await self._gate.execute(call, command)
+        return b""
+
+
+def _check_names(request: pb.CreateExchangeRequest | pb.UpdateExchangeRequest) -> None:
+    check_exchange_name(request.name, field="name")
+    if request.alternate:
+        check_exchange_name(request.alternate, field="alternate")
+    if request.alternate == request.name:
+        raise invalid("alternate", "exchange {} cannot be its own alternate", request.name)
+
+
+def _read_binding(request: pb.BindRequest | pb.UnbindRequest) -> Binding:
+    check_exchange_name(request.exchange, field="exchange")
+    check_binding_key(request.routing_key, field="routing_key")
+    if bool(request.queue) == bool(request.destination_exchange):
+        raise invalid("queue", "a binding needs exactly one of queue and destination_exchange")
+    if request.queue:
+        check_queue_name(request.queue, field="queue")
+    else:
+        check_exchange_name(request.destination_exchange, field="destination_exchange")
+    destination = request.queue or request.destination_exchange
+    return Binding(request.exchange, request.routing_key, destination, to_exchange=not request.queue)
+
+
+def _show_binding(binding: Binding) -> pb.Binding:
+    queue, exchange = ("", binding.destination) if binding.to_exchange else (binding.destination, "")
+    return pb.Binding(
+        exchange=binding.exchange, routing_key=binding.routing_key, queue=queue, destination_exchange=exchange
+    )
+
+
+def _write_token(last: Binding) -> str:
+    return _SEPARATOR.join((last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))))
+
+
+def _read_token(token: str) -> Binding:
+    match token.split(_SEPARATOR):
+        case [""]:
+            return _BEFORE_ALL
+        case [exchange, routing_key, destination, "0" | "1" as to_exchange]:
+            return Binding(exchange, routing_key, destination, to_exchange == "1")
+    raise invalid("page_token", "page_token must be the next_page_token of an earlier response: {}", token)

@@ -1,0 +1,28 @@
+"""The kinds of exchanges, by the names that users write and by their numbers in the API."""
+
+from typing import Final, Literal, TypeAlias
+
+ExchangeKind: TypeAlias = Literal["direct", "fanout", "topic"]
+KINDS: Final[tuple[ExchangeKind, ...]] = ("direct", "fanout", "topic")  # In the order of the protobuf enum.
+
+
+def kind_to_proto(kind: str) -> str:
+    """Return the name of a kind in the protobuf enum.
+
+    Raises:
+        ValueError: there is no such kind.
+    """
+    if kind not in KINDS:
+        raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
+    return f"EXCHANGE_KIND_{kind.upper()}"
+
+
+def kind_from_proto(number: int) -> ExchangeKind:
+    """Return the kind with this number in the protobuf enum.
+
+    Raises:
+        ValueError: it is unspecified, or this program does not know it.
+    """
+    if not 1 <= number <= len(KINDS):
+        raise ValueError(f"kind must be one of {', '.join(map(kind_to_proto, KINDS))}")
+    return KINDS[number - 1]

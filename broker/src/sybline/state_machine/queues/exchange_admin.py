@@ -1,0 +1,127 @@
+"""Administrative commands on exchanges and their bindings (R-7, R-8).
+
+Every decision checks in the same order: session and permission, existence, limits.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+from sybline import limits
+from sybline.state_machine.access import authorise
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import topics
+from sybline.state_machine.queues.exchanges import Binding, Exchange
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.topology_access import authorise_binding, authorise_target
+
+_ALREADY = Done(changed=False)
+
+
+def _done_after(mutation: Callable[[], None]) -> Decision:
+    def change() -> AnyReply:
+        mutation()
+        return Done()
+
+    return change
+
+
+# --- exchanges ---
+def _authorise_exchange(state: State, command: DeclareExchange | ConfigureExchange) -> Rejected | None:
+    rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.name,))
+    if rejected is not None or not command.alternate:
+        return rejected
+    return authorise_target(state, command.caller.user, command.alternate)
+
+
+def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange) -> Decision:
+    """Decide CreateExchange. A declaration without an alternate matches any, so an administrator can add one later."""
+    rejected = _authorise_exchange(state, command)
+    if rejected is not None:
+        return rejected
+    existing = state.exchanges.named.get(command.name)
+    if existing is None:
+        if len(state.exchanges.named) >= limits.EXCHANGES_MAX:
+            return Rejected(Reason.LIMIT, "exchanges", (limits.EXCHANGES_MAX,))
+        return _done_after(partial(state.exchanges.add, command.name, command.kind, command.alternate))
+    if existing.kind != command.kind:
+        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("kind", existing.kind, command.kind))
+    if command.alternate not in ("", existing.alternate):
+        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("alternate", existing.alternate, command.alternate))
+    return _ALREADY
+
+
+def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExchange) -> Decision:
+    """Decide another alternate exchange, or none."""
+    rejected = _authorise_exchange(state, command)
+    if rejected is not None:
+        return rejected
+    exchange = state.exchanges.named.get(command.name)
+    if exchange is None:
+        return Rejected(Reason.EXCHANGE_NOT_FOUND, command.name)
+    if exchange.alternate == command.alternate:
+        return _ALREADY
+    return _done_after(partial(state.exchanges.set_alternate, command.name, command.alternate))
+
+
+def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -> Decision:
+    """Decide the deletion of an exchange with its bindings. Queues and their messages stay."""
+    rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.name,))
+    if rejected is not None:
+        return rejected
+    if command.name not in state.exchanges.named:
+        return _ALREADY
+    return _done_after(partial(state.exchanges.remove, command.name))
+
+
+# --- bindings ---
+def _find_binding(state: State, command: AddBinding | RemoveBinding, action: Action) -> Binding | Rejected:
+    """Return the binding that a command names, if the caller may change it and both its ends exist."""
+    rejected = authorise_binding(state, command, action)
+    if rejected is not None:
+        return rejected
+    if command.exchange not in state.exchanges.named:
+        return Rejected(Reason.EXCHANGE_NOT_FOUND, command.exchange)
+    if command.to_exchange and command.destination not in state.exchanges.named:
+        return Rejected(Reason.EXCHANGE_NOT_FOUND, command.destination)
+    if not command.to_exchange and command.destination not in state.queues:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.destination)
+    return Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
+
+
+def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decision:
+    """Decide a binding. Cycles between exchanges are allowed, because a message visits each exchange once."""
+    binding = _find_binding(state, command, Action.ADD_ROUTING_KEY)
+    if isinstance(binding, Rejected):
+        return binding
+    if binding in state.exchanges.bindings:
+        return _ALREADY
+    rejected = _check_limits(state, state.exchanges.named[binding.exchange], binding.routing_key)
+    return rejected or _done_after(partial(state.exchanges.bind, binding))
+
+
+def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejected | None:
+    others = exchange.keys.get(exchange.index_key(routing_key), ())
+    if exchange.is_pattern(routing_key):
+        if (exceeded := topics.exceeded_limit(routing_key)) is not None:
+            return Rejected(Reason.INVALID_PATTERN, routing_key, exceeded)
+        if not others and len(exchange.patterns) >= limits.TOPIC_PATTERNS_MAX:
+            return Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (limits.TOPIC_PATTERNS_MAX,))
+    if state.routing.bindings + len(state.exchanges.bindings) >= limits.BINDINGS_MAX:
+        return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
+    if len(others) >= limits.QUEUES_PER_KEY_MAX:
+        what = "bindings of a fanout exchange" if exchange.kind == "fanout" else "bindings of a routing key"
+        return Rejected(Reason.LIMIT, what, (limits.QUEUES_PER_KEY_MAX,))
+    return None
+
+
+def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> Decision:
+    """Decide the removal of a binding."""
+    binding = _find_binding(state, command, Action.DELETE_ROUTING_KEY)
+    if isinstance(binding, Rejected):
+        return binding
+    if binding not in state.exchanges.bindings:
+        return _ALREADY
+    return _done_after(partial(state.exchanges.unbind, binding))

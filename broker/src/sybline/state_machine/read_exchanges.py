@@ -1,0 +1,61 @@
+"""The read-only queries of exchanges and bindings, beside those in `read`."""
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import islice
+
+from msgspec import Struct
+
+from sybline.exchange_kinds import ExchangeKind
+from sybline.state_machine import topology_access
+from sybline.state_machine.queues.exchanges import Binding
+from sybline.state_machine.state import State
+
+
+class ListedExchange(Struct, frozen=True):
+    name: str
+    kind: ExchangeKind
+    alternate: str
+    bindings: int  # The number of bindings whose source it is.
+
+
+class ExchangeReads:
+    """The queries. `StateMachine` provides the state."""
+
+    _state: State
+
+    def exchange(self, name: str) -> ListedExchange | None:
+        """Return an exchange, or None if it is unknown."""
+        found = self._state.exchanges.named.get(name)
+        return None if found is None else ListedExchange(found.name, found.kind, found.alternate, found.bindings)
+
+    def exchange_names(self, prefix: str = "") -> list[str]:
+        """Return the names of the exchanges that begin with the prefix, sorted."""
+        return sorted(name for name in self._state.exchanges.named if name.startswith(prefix))
+
+    def exchange_count(self) -> int:
+        """Return the number of named exchanges."""
+        return len(self._state.exchanges.named)
+
+    def binding_count(self) -> int:
+        """Return the number of bindings, including the routing keys of queues."""
+        return self._state.routing.bindings + len(self._state.exchanges.bindings)
+
+    def bindings(self, after: Binding, *, exchange: str = "", queue: str = "") -> Iterator[Binding]:
+        """Yield the bindings to named exchanges that sort behind `after`. Consume them before the next await.
+
+        `exchange` selects those with this source, and `queue` those with this destination.
+        """
+        exchanges = self._state.exchanges
+        if queue:
+            found = exchanges.bindings_to(queue, to_exchange=False)
+            yield from (each for each in found if each > after and exchange in ("", each.exchange))
+            return
+        for name in self.exchange_names(exchange):
+            if name >= after.exchange and exchange in ("", name):
+                own = exchanges.named[name].own_bindings()
+                yield from islice(own, bisect_right(own, after), None)
+
+    def may_bind_to(self, user: str, exchange: str) -> bool:
+        """Return whether a role of an existing user allows bindings to some routing key of an exchange."""
+        return topology_access.may_bind_to(self._state, user, exchange)

@@ -1,0 +1,101 @@
+"""Permissions by name for creating and binding queues and exchanges (A-7).
+
+A binding lets its destination read messages, and an alternate exchange or a dead-letter target receives them. So each
+needs a permission on both ends.
+"""
+
+from sybline.state_machine.access import authorise, destination_entity, forbidden, permits
+from sybline.state_machine.actions import KEY_ACTIONS, Action
+from sybline.state_machine.commands import AddBinding, Caller, DeclareQueue, RemoveBinding
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.queues import topics
+from sybline.state_machine.replies import Rejected
+from sybline.state_machine.state import State
+
+
+def authorise_declaration(state: State, command: DeclareQueue) -> Rejected | None:
+    """Return a rejection unless the caller may create the queue, with its routing key and its dead-letter target."""
+    rejected = authorise_options(state, command.caller, command.name, command.policy)
+    if rejected is not None:
+        return rejected
+    user, key = command.caller.user, command.routing_key
+    if permits(state, user, Action.ADD_ROUTING_KEY, key):
+        return None
+    # CreateQueue implies the first binding, but must not get around a deny that names the key.
+    if permits(state, user, Action.CREATE_QUEUE, key) and not _is_denied_by_name(state, user, key):
+        return None
+    return forbidden(Action.ADD_ROUTING_KEY, key)
+
+
+def _is_denied_by_name(state: State, user: str, key: str) -> bool:
+    found = state.accounts.user(user)
+    assert found is not None
+    rules = (rule for role in found.roles.values() for rule in role.rules)
+    return any(
+        action == Action.ADD_ROUTING_KEY and (key in denied.names or denied.match(key)) for action, _, denied in rules
+    )
+
+
+def authorise_options(state: State, caller: Caller, queue: str, policy: QueuePolicy | None) -> Rejected | None:
+    """Return a rejection unless the caller may give a queue this policy. An unchanged dead-letter target may stay."""
+    rejected = authorise(state, caller, Action.CREATE_QUEUE, (queue,))
+    if rejected is not None or policy is None or not policy.routes_dead_letters:
+        return rejected
+    target = _dead_letter_target(policy)
+    existing = state.queues.get(queue)
+    if existing is not None and _dead_letter_target(existing.policy) == target:
+        return None
+    return authorise_target(state, caller.user, *target)
+
+
+def _dead_letter_target(policy: QueuePolicy) -> tuple[str, str]:
+    return policy.dead_letter_exchange, policy.dead_letter_routing_key
+
+
+def authorise_target(state: State, user: str, exchange: str, routing_key: str = "") -> Rejected | None:
+    """Return a rejection unless the user may have messages forwarded there. Without a key, they keep their own."""
+    if permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
+        return None
+    entity = destination_entity(exchange, routing_key)
+    for action in KEY_ACTIONS:
+        if permits(state, user, action, entity) if routing_key else _covers(state, user, action, entity):
+            return None
+    return forbidden(Action.SUBMIT_MESSAGE, entity if routing_key else entity + "*")
+
+
+def binding_entities(command: AddBinding | RemoveBinding) -> tuple[str, str]:
+    """Return the names on which a change of a binding needs its permission, whatever the kind of the exchange."""
+    return command.destination, destination_entity(command.exchange, command.routing_key)
+
+
+def authorise_binding(state: State, command: AddBinding | RemoveBinding, action: Action) -> Rejected | None:
+    """Return a rejection unless the caller has the permission on the destination and on every key that would match."""
+    rejected = authorise(state, command.caller, action, binding_entities(command))
+    exchange = state.exchanges.named.get(command.exchange)
+    if rejected is not None or exchange is None:
+        return rejected
+    if exchange.kind == "fanout":
+        prefix = ""
+    elif exchange.is_pattern(command.routing_key):
+        prefix = topics.literal_prefix(command.routing_key)
+    else:
+        return None
+    user, entity = command.caller.user, destination_entity(exchange.name, prefix)
+    if not _covers(state, user, action, entity):
+        return forbidden(action, entity + "*")
+    # `orders.#` also matches the key `orders`, which is shorter than its prefix.
+    stem = entity.removesuffix(".")
+    if prefix and state.accounts.grants_of(user)[action].denies(stem):
+        return forbidden(action, stem)
+    return None
+
+
+def _covers(state: State, user: str, action: Action, prefix: str) -> bool:
+    grant = state.accounts.grants_of(user).get(action)
+    return grant is not None and grant.covers(prefix)
+
+
+def may_bind_to(state: State, user: str, exchange: str) -> bool:
+    """Return whether a role of an existing user allows bindings to some routing key of an exchange."""
+    grant = state.accounts.grants_of(user).get(Action.ADD_ROUTING_KEY)
+    return grant is not None and grant.allows_some(destination_entity(exchange, ""))

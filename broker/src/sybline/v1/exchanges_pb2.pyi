@@ -1,0 +1,163 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class ExchangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    EXCHANGE_KIND_UNSPECIFIED: _ClassVar[ExchangeKind]
+    EXCHANGE_KIND_DIRECT: _ClassVar[ExchangeKind]
+    EXCHANGE_KIND_FANOUT: _ClassVar[ExchangeKind]
+    EXCHANGE_KIND_TOPIC: _ClassVar[ExchangeKind]
+EXCHANGE_KIND_UNSPECIFIED: ExchangeKind
+EXCHANGE_KIND_DIRECT: ExchangeKind
+EXCHANGE_KIND_FANOUT: ExchangeKind
+EXCHANGE_KIND_TOPIC: ExchangeKind
+
+class Exchange(_message.Message):
+    __slots__ = ("name", "kind", "alternate", "bindings")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    BINDINGS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    kind: ExchangeKind
+    alternate: str
+    bindings: int
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ...) -> None: ...
+
+class Binding(_message.Message):
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    queue: str
+    destination_exchange: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+
+class ListExchangesRequest(_message.Message):
+    __slots__ = ("prefix", "page_size", "page_token")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    prefix: str
+    page_size: int
+    page_token: str
+    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListExchangesResponse(_message.Message):
+    __slots__ = ("exchanges", "next_page_token", "total")
+    EXCHANGES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    exchanges: _containers.RepeatedCompositeFieldContainer[Exchange]
+    next_page_token: str
+    total: int
+    def __init__(self, exchanges: _Optional[_Iterable[_Union[Exchange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
+
+class GetExchangeRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class GetExchangeResponse(_message.Message):
+    __slots__ = ("exchange",)
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    exchange: Exchange
+    def __init__(self, exchange: _Optional[_Union[Exchange, _Mapping]] = ...) -> None: ...
+
+class CreateExchangeRequest(_message.Message):
+    __slots__ = ("name", "kind", "alternate")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    kind: ExchangeKind
+    alternate: str
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ...) -> None: ...
+
+class CreateExchangeResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class UpdateExchangeRequest(_message.Message):
+    __slots__ = ("name", "alternate")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    alternate: str
+    def __init__(self, name: _Optional[str] = ..., alternate: _Optional[str] = ...) -> None: ...
+
+class UpdateExchangeResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class DeleteExchangeRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class DeleteExchangeResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListBindingsRequest(_message.Message):
+    __slots__ = ("exchange", "queue", "page_size", "page_token")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    queue: str
+    page_size: int
+    page_token: str
+    def __init__(self, exchange: _Optional[str] = ..., queue: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListBindingsResponse(_message.Message):
+    __slots__ = ("bindings", "next_page_token")
+    BINDINGS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    bindings: _containers.RepeatedCompositeFieldContainer[Binding]
+    next_page_token: str
+    def __init__(self, bindings: _Optional[_Iterable[_Union[Binding, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class BindRequest(_message.Message):
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    queue: str
+    destination_exchange: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+
+class BindResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class UnbindRequest(_message.Message):
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    queue: str
+    destination_exchange: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+
+class UnbindResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
