@@ -127,9 +127,13 @@ QUEUE: Final = (
     ),
     Panel(
         title="Depth",
-        answers="ready: may be fetched. leased: a consumer has them. delayed: wait for their time. "
-        "parked: failed, but the dead-letter queue is full.",
-        queries={"{{state}}": f"max by (state) (sybline_queue_messages{{{_QUEUE}}})"},
+        answers="ready: may be fetched. leased: a consumer has them. delayed: wait to be retried. "
+        "scheduled: published for later. parked: failed, but the dead-letter queue is full. "
+        "blocked: the ready ones behind an earlier message of their group.",
+        queries={
+            "{{state}}": f"max by (state) (sybline_queue_messages{{{_QUEUE}}})",
+            "blocked": f"max(sybline_queue_blocked_messages{{{_QUEUE}}})",
+        },
     ),
     Panel(
         title="Rates",
@@ -156,7 +160,7 @@ QUEUE: Final = (
     ),
     Panel(
         title="Fill ratio",
-        answers="At 100 %, the queue is full and rejects publishes.",
+        answers="At 100 %, the queue is full, and rejects, skips or drops messages as its option overflow says.",
         queries={"{{limit}}": f"max by (limit) (sybline_queue_fill_ratio{{{_QUEUE}}})"},
         unit="percentunit",
     ),
@@ -171,7 +175,7 @@ QUEUE: Final = (
     ),
     Panel(
         title="Rejected publishes",
-        answers="Messages rejected since the queue was created, by reason, such as a full queue.",
+        answers="Messages rejected or skipped since the queue was created, by reason, such as a full queue.",
         queries={"{{reason}}": f"max by (reason) (sybline_publish_refused_total{{{_QUEUE}}})"},
     ),
     Panel(

@@ -100,22 +100,23 @@ groups:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} is low on {{ $labels.resource }}"
           runbook_url: docs/operations/storage.md#a-full-disk
       # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
+      # A queue whose overflow is skip or drop_oldest is meant to be full at times.
       - alert: SyblineQueueFull
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 1
+        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
           runbook_url: docs/operations/queues.md#a-queue-is-full
       - alert: SyblineQueueAlmostFull
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 0.9
+        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
           runbook_url: docs/operations/queues.md#a-queue-is-full
       - alert: SyblineQueueRejectsPublishes
-        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total[5m])) > 0
+        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
@@ -133,7 +134,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The dead-letter queue of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so failed messages stay in the queue itself"
+          summary: "The dead letters of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or missing"
           runbook_url: docs/administration.md#dead-letters
       - alert: SyblineMemberDamaged
         expr: increase(sybline_apply_errors_total[15m]) > 0

@@ -11,6 +11,7 @@ import structlog
 from sybline.api.call import Call
 from sybline.queue_options import QueueOptions
 from sybline.state_machine import commands
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import AnyReply, Rejected
 
 log = structlog.get_logger(__name__)
@@ -85,14 +86,18 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> N
     _write_line(call, type(command).__name__, **changed, **outcome)
 
 
-def _describe_queue(command: commands.AnyCommand) -> dict[str, int]:
-    """Return every option that a command gives a queue, with 0 for no limit."""
+def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:
+    """Return every limit that a command gives a queue, with 0 for no limit, and its whole policy if it has one."""
     if isinstance(command, commands.DeclareQueue):
         options = QueueOptions.from_stored(command, dead_letters=command.dead_letter)
-        return {**options.specified(), "dead_letters": command.dead_letter}
+        return {**options.specified(), "dead_letters": command.dead_letter, **_describe_policy(command.policy)}
     if isinstance(command, commands.ConfigureQueue):
-        return QueueOptions.from_stored(command, dead_letters=False).specified()
+        return QueueOptions.from_stored(command, dead_letters=False).specified() | _describe_policy(command.policy)
     return {}
+
+
+def _describe_policy(policy: QueuePolicy | None) -> dict[str, object]:
+    return {} if policy is None else QueueOptions.from_policy(policy).specified()
 
 
 def audit_password_hashes(call: Call, usernames: Sequence[str]) -> None:

@@ -71,9 +71,15 @@ async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_
     queue = (await call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name))).queue
     if queue.dead_letters_of:
         check_dead_letter_queue(options)
-    limits = options.with_defaults(QueueOptions.from_limits(queue.limits)).to_limits()  # UpdateQueue replaces all
-    queue = (await call("Queues.UpdateQueue", queues_pb2.UpdateQueueRequest(name=name, limits=limits))).queue
-    return queue
+    return await update_limits(call, queue, options)
+
+
+async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOptions) -> queues_pb2.Queue:
+    """Change the specified limits of a queue and return it. UpdateQueue replaces all, so it gets the others too."""
+    merged = options.with_defaults(QueueOptions.from_limits(queue.limits))
+    request = queues_pb2.UpdateQueueRequest(name=queue.name, limits=merged.to_limits())
+    changed: queues_pb2.Queue = (await call("Queues.UpdateQueue", request)).queue
+    return changed
 
 
 async def _create(call: _Call, name: str, key: str, options: QueueOptions, *, dead_letters: bool) -> None:

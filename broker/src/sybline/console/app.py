@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -40,7 +41,7 @@ from sybline.console.members import show_members
 from sybline.console.troubles import severity
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.queue_options import LIMITS
+from sybline.queue_options import LIMITS, POLICY_FIELDS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
@@ -279,10 +280,15 @@ async def _rpc_error(_: Request, error: Exception) -> Response:
 
 # --- pages ---
 async def _queue_fields(_: Request) -> Response:
-    """Serve the table of queue options as a JavaScript module."""
-    shown = ("key", "flags", "setting", "label", "help", "unit", "minimum")
-    table = json.dumps([{name: getattr(each, name) for name in shown} for each in LIMITS])
-    return Response(f"export const FIELDS = {table};\n", media_type="text/javascript")
+    """Serve the tables of queue options as a JavaScript module."""
+    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum")
+    limits_table = [{name: getattr(each, name) for name in limit_keys} for each in LIMITS]
+    policy_table = [
+        {**asdict(each), "kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
+        for each in POLICY_FIELDS
+    ]
+    module = f"export const LIMITS = {json.dumps(limits_table)};\nexport const POLICY = {json.dumps(policy_table)};\n"
+    return Response(module, media_type="text/javascript")
 
 
 async def _asset(request: Request) -> Response:

@@ -93,6 +93,8 @@ class History:
             "ready": counts.ready,
             "leased": counts.leased,
             "delayed": counts.delayed + counts.waiting,
+            "scheduled": counts.scheduled,
+            "blocked": counts.blocked,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out else None,
             "oldest_s": counts.oldest_ms // 1000,

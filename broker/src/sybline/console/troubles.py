@@ -7,12 +7,13 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.queue_options import fill_ratios
+from sybline.queue_options import count_messages, fill_ratios
 from sybline.v1 import queues_pb2 as pb
 
 ALMOST_FULL: Final = 0.9  # of either limit
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
 UNACKED_S: Final = 60  # A consumer that holds a message for longer may hang.
+SKIPPED: Final = "skipped"  # in QueueTotals.refused; the publish succeeded for all other queues
 _BACKLOG_MIN: Final = 1_000  # ready messages; a smaller queue is not reported as growing
 _GROWTH_MIN: Final = 1.1  # times as many ready messages as a minute ago
 
@@ -63,20 +64,16 @@ def severity(kinds: Iterable[TroubleKind]) -> int:
     return min((_RANKS[kind] for kind in kinds), default=len(_RANKS))
 
 
-def count_messages(queue: pb.Queue) -> int:
-    """Return the messages in all states. This is the number that the queue's limit applies to."""
-    counts = queue.counts
-    return int(counts.ready + counts.leased + counts.delayed + counts.waiting)
-
-
 def count_rejected(queue: pb.Queue) -> int:
     """Return how many published messages the queue has rejected for lack of room since it was created."""
-    return sum(queue.totals.refused.values())
+    return sum(count for reason, count in queue.totals.refused.items() if reason != SKIPPED)
 
 
 def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
-    limits, messages, size = queue.limits, count_messages(queue), queue.counts.bytes
-    ratios = fill_ratios(messages, limits.messages, size, limits.bytes)
+    limits, messages, size = queue.limits, count_messages(queue.counts), queue.counts.bytes
+    # A queue that skips or drops is meant to be full at times, and holds up no publisher.
+    rejects = queue.options.overflow in ("", "reject")
+    ratios = fill_ratios(messages, limits.messages, size, limits.bytes) if rejects else {}
     fill = max(ratios.values(), default=0.0)
     if ratios.get("bytes") == fill:
         holds = f"It holds {size:,} of {limits.bytes:,} bytes."

@@ -2,13 +2,13 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
 
 from google.protobuf.message import Message
 
 from sybline import limits
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
+    LIMIT_KEYS,
     OWNER_LIMITS,
     SECTIONS,
     SIDES,
@@ -16,12 +16,10 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
 )
-from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options import POLICY_FIELDS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
-
-_LIMITS: Final = tuple(each.key for each in LIMITS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,13 +206,13 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
 
 
 def _create_queue(name: str, queue: Definition) -> Iterator[Change]:
-    request = queues_pb2.CreateQueueRequest(
-        name=name,
-        routing_keys=queue["routing_keys"],
-        limits=_build_limits(queue),
-        dead_letters=queue.get("dead_letters"),
-    )
-    yield Change(f"create queue {name}", "Queues.CreateQueue", request)
+    fields = {"name": name, "routing_keys": queue["routing_keys"], "dead_letters": queue.get("dead_letters")}
+    options, action = QueueOptions.from_keys(queue), f"create queue {name}"
+    if options.custom_policy():
+        declaration = queues_pb2.DeclareQueueRequest(**fields, options=options.specified())
+        yield Change(action, "Queues.DeclareQueue", declaration)
+    else:  # Members of release 0.2.0 have only this method.
+        yield Change(action, "Queues.CreateQueue", queues_pb2.CreateQueueRequest(**fields, limits=_build_limits(queue)))
     yield from _change_access(name, {}, queue)
 
 
@@ -241,6 +239,10 @@ def _check_dead_letter_queue(name: str, given: Definition) -> None:
         raise InvalidDefinitions(
             f"queue {name} is a dead-letter queue, which has neither max_attempts nor dead_letters"
         )
+    try:
+        check_dead_letter_queue(QueueOptions.from_keys(given))
+    except InvalidOption as error:
+        raise InvalidDefinitions(f"queue {name}: {error}") from error
 
 
 def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
@@ -256,16 +258,32 @@ def _change_queue(name: str, has: Definition, queue: Definition) -> Iterator[Cha
             f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
         )
     yield from _change_access(name, has, queue)  # before a new routing key brings messages
-    old, new = ({key: str(each[key]) for key in _LIMITS if each.get(key)} for each in (has, queue))
+    old, new = ({key: str(each[key]) for key in LIMIT_KEYS if each.get(key)} for each in (has, queue))
     if differences := _show_differences(old, new):
         update = pb.UpdateQueueRequest(name=name, limits=_build_limits(queue))
         yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
+    yield from _change_policy(name, has, queue)
     bound, keys = {*has["routing_keys"]}, {*queue["routing_keys"]}
     for key in (key for key in queue["routing_keys"] if key not in bound):
         yield Change(f"bind queue {name} to {key}", "Queues.BindQueue", pb.BindQueueRequest(name=name, routing_key=key))
     for key in (key for key in has["routing_keys"] if key not in keys):
         unbind = pb.UnbindQueueRequest(name=name, routing_key=key)
         yield Change(f"unbind queue {name} from {key}", "Queues.UnbindQueue", unbind)
+
+
+def _change_policy(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+    """Yield the change of the options that are not limits. One that is left out returns to its default."""
+    old, new = (QueueOptions.from_keys(each).completed().policy() for each in (has, queue))
+    changed = [each for each in POLICY_FIELDS if old[each.name] != new[each.name]]
+    for each in (each for each in changed if each.is_fixed):
+        raise InvalidDefinitions(
+            f"queue {name}: {each.name} is {each.show(old[each.name])} and cannot change; make another queue, or "
+            "delete this one first"
+        )
+    if changed:
+        shown = ({each.name: each.show(side[each.name]) or "none" for each in changed} for side in (old, new))
+        request = queues_pb2.ConfigureQueueRequest(name=name, options={each.name: new[each.name] for each in changed})
+        yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, _show_differences(*shown))
 
 
 def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Change]:

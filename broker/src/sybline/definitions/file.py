@@ -14,7 +14,16 @@ from sybline import limits
 from sybline.definitions.model import SECTIONS, SIDES, Definition, Definitions, InvalidDefinitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
-from sybline.queue_options import LIMITS
+from sybline.queue_options import (
+    LIMITS,
+    POLICY_FIELDS,
+    Flag,
+    InvalidOption,
+    Number,
+    QueueField,
+    QueueOptions,
+    check_combination,
+)
 from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
@@ -181,14 +190,22 @@ def _parse_integer(value: object) -> int | None:
     return value if type(value) is int else None
 
 
+def _read_option(field: QueueField, entry: _Entry) -> int | str:
+    value: int | str
+    if isinstance(field, Number):
+        value = entry.as_number(0 if field.zero else field.minimum, field.maximum)
+    else:
+        value = entry.as_boolean() if isinstance(field, Flag) else entry.as_text()
+    if not field.allows(value):
+        raise entry.error(f"{quote_key(str(value))} is not allowed; allowed: {field.allowed}")
+    return value
+
+
 _Schema = Mapping[str, Callable[[_Entry], Any]]
 _QUEUE: Final[_Schema] = {
     "routing_keys": _Entry.as_names,
-    **{
-        spelling: partial(_Entry.as_number, least=each.minimum, most=each.maximum)
-        for each in LIMITS
-        for spelling in (each.name, each.key)
-    },
+    **{spelling: partial(_read_option, each) for each in LIMITS for spelling in (each.name, each.key)},
+    **{each.name: partial(_read_option, each) for each in POLICY_FIELDS},
     "dead_letters": _Entry.as_boolean,
     "producers": _Entry.as_names,
     "consumers": _Entry.as_names,
@@ -213,6 +230,12 @@ def _read_queue(entry: _Entry) -> Definition:
         if each.key in queue:
             raise entry.error(f"{each.key} is the old name of {each.name}: use only one of them", at=each.name)
         queue[each.key] = queue.pop(each.name)
+    for name in filter(queue.get, ("exclusive", "auto_delete")):
+        raise entry.error(f"a queue with {name} ends with its consumers, so only they can declare it", at=name)
+    try:
+        check_combination(QueueOptions.from_keys(queue), dead_letters=bool(queue.get("dead_letters")))
+    except InvalidOption as error:
+        raise entry.error(str(error), at=error.option if error.option in queue else None) from error
     return queue
 
 

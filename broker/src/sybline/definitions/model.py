@@ -2,6 +2,7 @@
 
 queues:
   orders: {routing_keys: [orders], max_messages: 100000, max_attempts: 5, dead_letters: true, producers: [shop]}
+  prices: {message_ttl_ms: 30000, overflow: drop_oldest}
   orders-dlq: {max_messages: 500000, consumers: [support]}
 roles:
   clerk: {GetMessages: {allow: ["orders*"]}}
@@ -10,7 +11,8 @@ users:
 settings:
   queues.lease_s: 60
 
-In memory and in exports, a limit has its released key (`QueueField.key`), so that release 0.2.0 can read an export.
+In memory and in exports, a limit has its released key (`Limit.key`), and other options are left out while they have
+their defaults. So release 0.2.0 can read the export of a cluster that uses only what it knows.
 """
 
 import re
@@ -19,7 +21,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sybline import limits
-from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options import LIMITS, QueueOptions, count_messages
 from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
@@ -28,6 +30,7 @@ Definition = dict[str, Any]
 SECTIONS: Final = ("queues", "roles", "users", "settings")
 SIDES: Final = ("producers", "consumers")  # of an access list
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
+LIMIT_KEYS: Final = tuple(each.key for each in LIMITS)
 OWNER_LIMITS: Final = tuple(each.key for each in LIMITS if not each.applies_to_dead_letters)
 
 
@@ -74,9 +77,8 @@ class Definitions:
             owner = self.find_owner(name)
             if owner is None:
                 # "No limit" must be written only where the settings would give the queue one.
-                queues[name] = {
-                    key: value for key, value in queue.items() if value != 0 or settings.get(f"queues.{key}")
-                }
+                implied = [key for key in LIMIT_KEYS if queue[key] == 0 and not settings.get(f"queues.{key}")]
+                queues[name] = {key: value for key, value in queue.items() if key not in implied}
             elif not _is_implied(queue, self.queues[owner]):
                 queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
         return {"queues": queues, "roles": self.roles, "users": self.users, "settings": settings}
@@ -92,7 +94,8 @@ def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
     """Return whether `dead_letters: true` fully describes a dead-letter queue. Earlier releases reject its entry."""
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
-    return not (has_own_limits or is_restricted or dead_letters["routing_keys"])
+    has_policy = bool(QueueOptions.from_keys(dead_letters).policy())
+    return not (has_own_limits or has_policy or is_restricted or dead_letters["routing_keys"])
 
 
 def define(
@@ -101,8 +104,10 @@ def define(
     users: accounts_pb2.ListUsersResponse,
     settings: admin_pb2.ListSettingsResponse,
 ) -> Definitions:
-    """Return the definitions of a cluster, without its built-in roles."""
+    """Return the definitions of a cluster, without its built-in roles, and without exclusive and auto-delete queues."""
     queues, roles = [*queues], [*roles]
+    transient = _find_transient(queues)
+    queues = [queue for queue in queues if queue.name not in transient]
     empty_roles = {role.name for role in roles if not role.rights}
     return Definitions(
         queues={queue.name: _define_queue(queue) for queue in queues},
@@ -116,10 +121,11 @@ def define(
         chosen=frozenset(
             setting.name for setting in settings.settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
         ),
-        stored={queue.name: _count_messages(queue) for queue in queues},
+        stored={queue.name: count_messages(queue.counts) for queue in queues},
         pepper_ids=frozenset(users.pepper_ids),
         state_version=settings.state_version,
         managers={
+            **{("queues", name): "its consumers" for name in sorted(transient)},
             **{("queues", queue.name): queue.owner.name for queue in queues if queue.owner.name},
             **{("users", user.name): user.owner.name for user in users.users if user.owner.name},
             **{("roles", own_role(user.name)): user.owner.name for user in users.users if user.owner.name},
@@ -127,14 +133,14 @@ def define(
     )
 
 
-def _count_messages(queue: queues_pb2.Queue) -> int:
-    """Return the number of messages in a queue, in every state."""
-    counts = queue.counts
-    return counts.ready + counts.leased + counts.delayed + counts.waiting
+def _find_transient(queues: Iterable[queues_pb2.Queue]) -> set[str]:
+    """Return the queues that end with their consumers, and their dead-letter queues."""
+    found = (queue for queue in queues if queue.options.exclusive or queue.options.auto_delete)
+    return {name for queue in found for name in (queue.name, queue.dead_letter_queue) if name}
 
 
 def _define_queue(queue: queues_pb2.Queue) -> Definition:
-    defined: Definition = {"routing_keys": [*queue.routing_keys], **QueueOptions.from_limits(queue.limits).to_keys()}
+    defined: Definition = {"routing_keys": [*queue.routing_keys], **QueueOptions.from_queue(queue).to_keys()}
     if queue.dead_letter_queue:
         defined["dead_letters"] = True
     for side in SIDES:

@@ -1,4 +1,7 @@
-"""Logs messages that left their queues without an ack, in at most LOSS_LINES_MAX lines every LOSS_LOG_S."""
+"""Logs messages that left their queues without an ack, in at most LOSS_LINES_MAX lines every LOSS_LOG_S.
+
+A TTL or an overflow policy removes messages all the time, so those losses are added up for ROUTINE_LOG_S.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -7,10 +10,12 @@ from typing import Final
 import structlog
 
 from sybline.state_machine.queues.dead_letters import DELIVERY_LIMIT
-from sybline.state_machine.state import Loss
+from sybline.state_machine.state import Loss, Losses
 
 LOSS_LOG_S: Final = 5.0
+ROUTINE_LOG_S: Final = 300.0
 LOSS_LINES_MAX: Final = 20
+_ROUTINE_REASONS: Final = ("expired", "overflow", "cycle")
 
 log = structlog.get_logger(__name__)
 
@@ -22,19 +27,29 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]]) -> None:
     before.
     """
     take()
+    routine = Losses()
     while True:
-        await asyncio.sleep(LOSS_LOG_S)
-        write_losses(take())
+        for _ in range(round(ROUTINE_LOG_S / LOSS_LOG_S)):
+            await asyncio.sleep(LOSS_LOG_S)
+            urgent = {}
+            for loss, messages in take().items():
+                if loss.reason in _ROUTINE_REASONS:
+                    routine.add(loss, messages)
+                else:
+                    urgent[loss] = messages
+            write_losses(urgent)
+        write_losses(routine.take())
 
 
 def write_losses(losses: Mapping[Loss, int]) -> None:
     """Write a line for each queue and reason; if there are too many, the queues with most messages, and a sum."""
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:
-        # An administrator asked to delete or purge a queue. But a failing consumer needs attention.
+        # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention.
         write = log.warning if loss.reason == DELIVERY_LIMIT else log.info
         fields = {"moved_to": loss.moved_to} if loss.moved_to else {}
         write("messages_left_without_ack", queue=loss.queue, reason=loss.reason, messages=messages, **fields)
     rest = ordered[LOSS_LINES_MAX:]
     if rest:
-        log.warning("more_messages_left_without_ack", queues=len(rest), messages=sum(messages for _, messages in rest))
+        write = log.info if all(loss.reason in _ROUTINE_REASONS for loss, _ in rest) else log.warning
+        write("more_messages_left_without_ack", queues=len(rest), messages=sum(messages for _, messages in rest))

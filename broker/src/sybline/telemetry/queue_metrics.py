@@ -1,8 +1,9 @@
 """Metrics about queues, read from the state at each scrape.
 
 The number of series is limited: the QUEUE_METRIC_SERIES_MAX oldest queues have their own, and `_other` is the sum of
-all others. A counter may fall only to 0, when its queue is created again or the process starts. Prometheus takes every
-fall for such a start, so after a fall from 5,007 to 5,000 it would report 5,000 new messages.
+all others, including all temporary queues, whose names may never repeat. A counter may fall only to 0, when its queue
+is created again or the process starts. Prometheus takes every fall for such a start, so after a fall from 5,007 to
+5,000 it would report 5,000 new messages.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -15,11 +16,12 @@ from sybline.queue_options import fill_ratios
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
+from sybline.state_machine.replies import Reason
 from sybline.telemetry.exposition import Family, label_text, write_family
 
 OTHER: Final = "_other"
 
-_ByReason = Callable[[QueueCounters], Mapping[str, int]]
+_ByReason = Callable[[QueueStats], Mapping[str, int]]
 _MESSAGES: Final = Family("sybline_queue_messages", "gauge", "Messages in the queue, by state.")
 _AGE: Final = Family(
     "sybline_queue_oldest_message_age_seconds",
@@ -34,14 +36,20 @@ _UNACKED_AGE: Final = Family(
 _FILL: Final = Family(
     "sybline_queue_fill_ratio",
     "gauge",
-    "Messages or bytes in the queue divided by its limit; 1 means full. For `_other`, the highest of these queues.",
+    "Messages or bytes in the queue divided by its limit; 1 means full. For `_other`, the highest of these queues. "
+    "The label `overflow` marks queues that skip or drop messages when they are full.",
 )
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
 _NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
+_NO_SKIPS: Final = {Reason.SKIPPED.value: 0}
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
     (
         Family("sybline_queue_backlog", "gauge", "Ready plus unacked messages: the number to scale consumers by."),
         lambda q: q.ready + q.leased,
+    ),
+    (
+        Family("sybline_queue_blocked_messages", "gauge", "Ready messages behind an earlier one of their group."),
+        lambda q: q.blocked,
     ),
     (Family("sybline_queue_bytes", "gauge", "Total size of the message bodies in the queue."), lambda q: q.bytes),
     (
@@ -81,16 +89,16 @@ _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
 )
 _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
     (
-        Family("sybline_messages_dead_lettered_total", "counter", "Messages moved to the dead-letter queue."),
-        lambda counters: counters.dead_lettered,
+        Family("sybline_messages_dead_lettered_total", "counter", "Messages that became dead letters, by reason."),
+        lambda q: _expected_losses(q, has_target=True) | q.counters.dead_lettered,
     ),
     (
         Family("sybline_messages_removed_total", "counter", "Messages removed without an ack, by reason."),
-        lambda counters: counters.removed,
+        lambda q: _expected_losses(q, has_target=False) | q.counters.removed,
     ),
     (
-        Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected, by reason."),
-        lambda counters: _NO_REJECTIONS | counters.refused,
+        Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected or skipped."),
+        lambda q: (_NO_SKIPS if q.policy.overflow == "skip" else _NO_REJECTIONS) | q.counters.refused,
     ),
 )
 
@@ -104,7 +112,7 @@ class QueueTable:
     def write(self, queues: Iterable[QueueStats], *, now_ms: int) -> str:
         """Return the queue metrics in the text format. `queues` are in order of creation; `now_ms` is log time."""
         shown, others = _capped(queues)
-        counters = self._others.count(others)
+        counters = self._others.count(shown, others)
         fills = [sample for queue in shown for sample in _fill_samples(queue.name, [queue])]
         if others:
             shown.append(_sum(others, counters))
@@ -131,12 +139,22 @@ def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
         yield f'{labels},state="leased"', queue.leased
         yield f'{labels},state="delayed"', queue.delayed
         yield f'{labels},state="parked"', queue.parked
+        yield f'{labels},state="scheduled"', queue.scheduled
 
 
 def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, int]]:
     for labels, queue in rows:
-        for reason, count in reasons_of(queue.counters).items():
+        for reason, count in reasons_of(queue).items():
             yield f"{labels},{label_text(reason=reason)}", count
+
+
+def _expected_losses(queue: QueueStats, *, has_target: bool) -> dict[str, int]:
+    """Return 0 for each reason that the queue's options imply, in the one of two families that will count it."""
+    policy = queue.policy
+    if has_target != bool(queue.dead_letters or policy.routes_dead_letters):
+        return {}
+    implied = {"expired": policy.message_ttl_ms > 0, "overflow": policy.overflow == "drop_oldest"}
+    return {reason: 0 for reason, is_implied in implied.items() if is_implied}
 
 
 def _age_s(at_ms: int | None, now_ms: int) -> float:
@@ -145,13 +163,15 @@ def _age_s(at_ms: int | None, now_ms: int) -> float:
 
 def _fill_samples(name: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
     """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
-    highest: dict[str, float] = {}
+    highest: dict[tuple[str, str], float] = {}
     for queue in queues:
-        messages = queue.ready + queue.leased + queue.delayed + queue.parked
+        messages = queue.ready + queue.leased + queue.delayed + queue.parked + queue.scheduled
         for limit, ratio in fill_ratios(messages, queue.size, queue.bytes, queue.max_bytes).items():
-            highest[limit] = max(ratio, highest.get(limit, 0.0))
-    for limit, ratio in highest.items():
-        yield label_text(queue=name, limit=limit), ratio
+            key = limit, queue.policy.overflow
+            highest[key] = max(ratio, highest.get(key, 0.0))
+    for (limit, overflow), ratio in highest.items():
+        labels = {} if overflow == "reject" else {"overflow": overflow}  # Released series keep their labels.
+        yield label_text(queue=name, limit=limit, **labels), ratio
 
 
 # --- the cap ---
@@ -160,7 +180,8 @@ def _capped(queues: Iterable[QueueStats]) -> tuple[list[QueueStats], list[QueueS
     shown: list[QueueStats] = []
     others: list[QueueStats] = []
     for queue in queues:
-        has_own_series = len(shown) < limits.QUEUE_METRIC_SERIES_MAX and queue.name != OTHER
+        has_room = len(shown) < limits.QUEUE_METRIC_SERIES_MAX
+        has_own_series = has_room and queue.name != OTHER and not queue.policy.is_temporary
         (shown if has_own_series else others).append(queue)
     return shown, others
 
@@ -180,6 +201,8 @@ def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
         leased=sum(queue.leased for queue in queues),
         delayed=sum(queue.delayed for queue in queues),
         parked=sum(queue.parked for queue in queues),
+        scheduled=sum(queue.scheduled for queue in queues),
+        blocked=sum(queue.blocked for queue in queues),
         bytes=sum(queue.bytes for queue in queues),
         consumers=sum(queue.consumers for queue in queues),
         oldest_ms=min(oldest, default=None),
@@ -192,22 +215,24 @@ class _OtherCounters:
     """The counts of all queues without series of their own, from the first scrape of this process on.
 
     The sum of the queues' own counters would fall when one of them is deleted, or gets its own series because an older
-    queue was deleted.
+    queue was deleted. It would jump when a queue becomes temporary.
     """
 
     def __init__(self) -> None:
         self._seen: dict[int, QueueCounters] | None = None  # by the queue's number; None before the first scrape
+        self._shown: dict[int, QueueCounters] = {}  # likewise, for the queues with series of their own
         self._correction = QueueCounters()  # difference to the sum of the queues' own counters
 
-    def count(self, others: list[QueueStats]) -> QueueCounters:
+    def count(self, shown: list[QueueStats], others: list[QueueStats]) -> QueueCounters:
         """Return the totals as of now. `others` are all queues without series of their own."""
         now = {queue.number: queue.counters for queue in others}
         if self._seen is None:
             self._correction = _negative(_sum_counters(now.values()))
         else:
             gone = [counters for number, counters in self._seen.items() if number not in now]
-            self._correction = _sum_counters([self._correction, *gone])
-        self._seen = now
+            moved_in = [_negative(counters) for number, counters in self._shown.items() if number in now]
+            self._correction = _sum_counters([self._correction, *gone, *moved_in])
+        self._seen, self._shown = now, {queue.number: queue.counters for queue in shown}
         return _sum_counters([self._correction, *now.values()])
 
 

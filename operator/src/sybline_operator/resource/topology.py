@@ -3,11 +3,12 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions
+from sybline.queue_options import Duration as DurationField
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import Metadata
@@ -16,6 +17,10 @@ from sybline_operator.resource.part import Duration, Part, SecretKeyRef
 QUEUE_KIND: Final = "SyblineQueue"
 USER_KIND: Final = "SyblineUser"
 OnDelete = Literal["Retain", "DeleteIfEmpty", "Delete"]
+# The options of a SyblineQueue, by field. An exclusive or auto-delete queue belongs to its consumers instead.
+QUEUE_OPTIONS: Final = {
+    to_camel(each.text_name): each for each in FIELDS if each.name not in ("exclusive", "auto_delete")
+}
 
 
 class QueueSpec(Part):
@@ -35,13 +40,20 @@ def read_options(section: Json, where: str) -> QueueOptions:
     Raises:
         ValueError: one is out of range.
     """
-    values = {}
-    for each in LIMITS:
-        if (value := section.get(to_camel(each.name))) is not None:
-            values[each.name] = bytes_of(value) if isinstance(value, str) else value
-            if not each.minimum <= values[each.name] <= each.maximum:
-                raise ValueError(f"{where}.{to_camel(each.name)} must be from {each.minimum} to {each.maximum}")
-    return QueueOptions(**values)
+    given = ((field, option) for field, option in QUEUE_OPTIONS.items() if section.get(field) is not None)
+    return QueueOptions(**{each.name: _read_option(each, section[field], f"{where}.{field}") for field, each in given})
+
+
+def _read_option(option: QueueField, value: Any, where: str) -> Any:
+    if isinstance(option, DurationField):
+        if (milliseconds := option.parse(str(value))) is None:
+            raise ValueError(f"{where} must be {option.allowed_text}")
+        return milliseconds
+    if isinstance(option, Number) and isinstance(value, str):
+        value = bytes_of(value)
+    if not option.allows(value):
+        raise ValueError(f"{where} must be {option.allowed}")
+    return value
 
 
 class PasswordRef(SecretKeyRef):

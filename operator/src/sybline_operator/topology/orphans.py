@@ -1,5 +1,6 @@
 """Deletes or releases a queue or user whose resource is gone. This takes the place of finalizers (ADR-0017)."""
 
+from sybline.queue_options import count_messages
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline_operator.crash_points import reach
 from sybline_operator.resource.topology import OnDelete, Scope
@@ -55,4 +56,4 @@ def _set_owner(topology: Topology, name: str, before: accounts_pb2.Owner, after:
 def _has_messages(topology: Topology, name: str) -> bool:
     queue = topology.queues[name]
     both = queue.counts, topology.queues.get(queue.dead_letter_queue, queue).counts
-    return any(counts.ready or counts.leased or counts.delayed or counts.waiting for counts in both)
+    return any(map(count_messages, both))

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from sybline import limits
 from sybline.definitions.changes import Change, change_queues
 from sybline.definitions.model import SIDES, Definition, Definitions, InvalidDefinitions
+from sybline.queue_options import QueueOptions, check_combination, count_messages
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
@@ -20,10 +21,13 @@ def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     """Yield the names that the namespace may not use. A binding to another key would read another team's messages."""
     yield from scope.check("spec.name", [resource.target])
     yield from scope.check("spec.routingKeys", resource.spec.get("routingKeys", ()))
+    # Dead letters are published, so a target outside the scope would reach another team's queues.
+    field = "deadLetterExchange" if resource.spec.get("deadLetterExchange") else "deadLetterRoutingKey"
+    yield from scope.check(f"spec.{field}", filter(None, [resource.spec.get(field)]))
 
 
 def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
-    """Remove the bindings that a queue's namespace has lost the permission for. The queue and its messages stay."""
+    """Remove the bindings and the dead-letter target that a queue's namespace may no longer use. Its messages stay."""
     queue = topology.queues.get(resource.target)
     if queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
         return  # In the last case, the namespace's users cannot consume from it any more.
@@ -32,6 +36,10 @@ def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
         topology.broker.call("Queues.BindQueue", pb.BindQueueRequest(name=queue.name, routing_key=queue.name))
     for key in lost:
         topology.broker.call("Queues.UnbindQueue", pb.UnbindQueueRequest(name=queue.name, routing_key=key))
+    target = queue.options.dead_letter_exchange or queue.options.dead_letter_routing_key
+    if target and not scope.allows(target):
+        cleared = pb.QueueOptions(dead_letter_exchange="", dead_letter_routing_key="")
+        topology.broker.call("Queues.ConfigureQueue", pb.ConfigureQueueRequest(name=queue.name, options=cleared))
 
 
 def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
@@ -44,6 +52,8 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     found = topology.queues.get(name)
     if found is not None and found.dead_letters_of:
         raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
+    if found is not None and QueueOptions.from_queue(found).ends_with_consumers:
+        raise NotReady(Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which belongs to its consumers")
     topology.check_owner(resource, found.owner.name if found else "")
     changes = _plan(topology, resource)
     if found is None:
@@ -75,6 +85,7 @@ def _plan(topology: Topology, resource: Resource) -> list[Change]:
     try:
         options = read_options(resource.spec, "spec")
         letters_options = read_options(spec.dead_letter_queue, "spec.deadLetterQueue")
+        check_combination(options, dead_letters=spec.dead_letters)
     except ValueError as error:
         raise NotReady(Reason.INVALID_SPEC, str(error)) from error
     has = current.queues.get(name, {})
@@ -100,7 +111,7 @@ def _keep(definition: Definition, *keys: str) -> Definition:
 
 def _count(topology: Topology, queue: pb.Queue) -> Json:
     letters = topology.queues.get(queue.dead_letter_queue, pb.Queue())
-    dead_letters = count_backlog(letters) + letters.counts.delayed + queue.counts.waiting
+    dead_letters = count_messages(letters.counts) + queue.counts.waiting
     return {
         "backlog": count_backlog(queue),
         "ready": queue.counts.ready,

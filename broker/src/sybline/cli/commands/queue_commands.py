@@ -1,23 +1,30 @@
 """The implementation of `sybline queues …`, one function per command."""
 
 import sys
+import time
 from argparse import Namespace
 from collections.abc import Iterable
+from functools import partial
 from shlex import quote
-from typing import Final
+from typing import Any, Final
 
-from sybline.cli.commands.queue_status import consumer_lines, status_rows
+from sybline.cli.commands.queue_texts import (
+    NOBODY,
+    describe_access,
+    describe_queue,
+    list_messages_table,
+    list_queues_table,
+)
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
-from sybline.cli.output import CommandResult, format_bytes, format_duration, format_table, format_text, with_owners
+from sybline.cli.output import CommandResult
+from sybline.client.declarations import OPTION_METHODS, plan_declaration, update_limits, update_queue
+from sybline.client.errors import MEMBER_TOO_OLD_TEXT
 from sybline.client.listing import list_all
-from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options import FIELDS, InvalidOption, QueueOptions, count_messages
 from sybline.util.text import escape_controls
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
-
-_BODY_CHARACTERS = 60
-_NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
 
 
 async def list_queues(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -25,57 +32,58 @@ async def list_queues(client: MemberClient, arguments: Namespace) -> CommandResu
     found = await list_all(
         client.call, "Queues.ListQueues", pb.ListQueuesRequest(prefix=arguments.prefix), pb.ListQueuesResponse()
     )
-    rows = [("QUEUE", "READY", "LEASED", "WAITING", "SIZE", "OLDEST", "CONSUMERS")]
-    for queue in found.queues:
-        counts = queue.counts
-        rows.append(
-            (
-                queue.name,
-                f"{counts.ready:,}",
-                f"{counts.leased:,}",
-                f"{counts.waiting + counts.delayed:,}",
-                format_bytes(counts.bytes),
-                format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
-                str(counts.consumers),
-            )
-        )
-    table = format_table(with_owners(rows, found.queues))
-    return CommandResult(found, "\n".join(table) if found.queues else "no queues")
+    return CommandResult(found, "\n".join(list_queues_table(found.queues)))
 
 
 async def show(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return one queue."""
     response = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
-    return CommandResult(response.queue, _describe(response.queue))
+    return CommandResult(response.queue, describe_queue(response.queue))
 
 
 async def create(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Create a queue. A limit without a flag has the cluster's default, or stays as the existing queue has it."""
+    """Create a queue. An option without a flag has its default, or stays as the existing queue has it."""
     options, defaults = _read_options(arguments), None
-    if options.specified():  # members of release 0.2.0 do not fill in the other limits themselves
+    if options.specified() and not options.policy():  # members of release 0.2.0 do not fill in the other limits
         listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
         defaults = QueueOptions.from_settings({setting.name: setting.value for setting in listed.settings})
-    request = pb.CreateQueueRequest(
-        name=arguments.name,
-        routing_keys=arguments.routing_key,
-        dead_letters=arguments.dead_letters,
-        **options.to_request(defaults),
+    method, request = plan_declaration(
+        arguments.name, arguments.routing_key, options, dead_letters=arguments.dead_letters, defaults=defaults
     )
-    response = await client.call_with_retries("Queues.CreateQueue", request)
-    return CommandResult(response.queue, _describe(response.queue))
+    response = await _call_with_options(client, method, request)
+    return CommandResult(response.queue, describe_queue(response.queue))
+
+
+async def update(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Change the options that have a flag."""
+    options = _read_options(arguments)
+    if not options.specified():
+        raise UsageError("no option is given: pass at least one flag, such as --message-ttl")
+    try:
+        queue = await update_queue(partial(_call_with_options, client), arguments.name, options)
+    except InvalidOption as error:
+        raise CommandFailed(str(error)) from error
+    return CommandResult(queue, describe_queue(queue))
 
 
 async def set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Change the limits that have a flag. UpdateQueue replaces all of them, so the others are read first."""
+    """Change the limits that have a flag, as release 0.2.0 did."""
     queue = await _get_queue(client, arguments.name)
-    options = _read_options(arguments).with_defaults(QueueOptions.from_limits(queue.limits))
-    request = pb.UpdateQueueRequest(name=arguments.name, limits=options.to_limits())
-    response = await client.call_with_retries("Queues.UpdateQueue", request)
-    return CommandResult(response.queue, _describe(response.queue))
+    queue = await update_limits(client.call_with_retries, queue, _read_options(arguments))
+    return CommandResult(queue, describe_queue(queue))
 
 
 def _read_options(arguments: Namespace) -> QueueOptions:
-    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in LIMITS})
+    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in FIELDS if each.name in arguments})
+
+
+async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:
+    try:
+        return await client.call_with_retries(method, request)
+    except CallFailed as error:
+        if method in OPTION_METHODS and error.failure.code == "UNIMPLEMENTED":
+            raise CommandFailed(f"{MEMBER_TOO_OLD_TEXT} (MEMBERS_TOO_OLD)") from error
+        raise
 
 
 async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
@@ -89,8 +97,7 @@ async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
             raise
         return f"There is no queue {arguments.name}. "
     counts = queue.counts
-    held = counts.ready + counts.leased + counts.delayed + counts.waiting
-    return f"Messages in the queue: {held:,}, of which {counts.leased:,} are leased. "
+    return f"Messages in the queue: {count_messages(counts):,}, of which {counts.leased:,} are leased. "
 
 
 async def delete(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -122,22 +129,7 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
         name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
     )
     response = await client.call("Queues.PeekMessages", request)
-    rows = [("ID", "STATE", "AGE", "FAILED", "REASON", "BODY")]
-    for each in response.messages:
-        state = pb.MessageState.Name(each.state).removeprefix("MESSAGE_STATE_").lower()
-        reason = f"{each.dead_letter.reason} in {each.dead_letter.queue}" if each.HasField("dead_letter") else "-"
-        failed = each.dead_letter.failures or each.failures
-        rows.append(
-            (
-                str(each.id),
-                state,
-                format_duration(each.age_ms),
-                str(failed),
-                reason,
-                format_text(each.body, _BODY_CHARACTERS),
-            )
-        )
-    lines = format_table(rows) if response.messages else ["no messages"]
+    lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000)
     if response.next:
         session = f" --session {arguments.session}" if arguments.session else ""
         lines.append(f"more: sybline queues peek {quote(arguments.name)}{session} --after {response.next}")
@@ -187,7 +179,7 @@ async def allow(client: MemberClient, arguments: Namespace) -> CommandResult:
     queue = await _get_queue(client, arguments.name)
     access = pb.QueueAccess() if arguments.anyone else queue.access
     sides = [
-        [*(entry for entry in entries if entry != _NOBODY or not added), *added]
+        [*(entry for entry in entries if entry != NOBODY or not added), *added]
         for entries, added in ((access.producers, arguments.publish), (access.consumers, arguments.consume))
     ]
     shown = await _set_access(client, arguments.name, *sides)
@@ -235,58 +227,14 @@ async def _set_access(
 ) -> CommandResult:
     access = pb.QueueAccess(producers=dict.fromkeys(producers), consumers=dict.fromkeys(consumers))
     await client.call_with_retries("Queues.SetQueueAccess", pb.SetQueueAccessRequest(name=name, access=access))
-    return CommandResult(access, _describe_access(access))
-
-
-# --- texts ---
-def _describe_limits(queue: pb.Queue) -> str:
-    values = ((each.unit, getattr(queue.limits, each.key)) for each in LIMITS)
-    return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
-
-
-def _describe(queue: pb.Queue) -> str:
-    counts, totals = queue.counts, queue.totals
-    rows = [
-        ("queue", queue.name),
-        *([("owner", queue.owner.name)] if queue.owner.name else []),
-        ("routing keys", ", ".join(queue.routing_keys) or "none"),
-        ("limits", _describe_limits(queue)),
-        ("failed messages", _describe_failures(queue)),
-        ("access", _describe_access(queue.access)),
-        ("ready", f"{counts.ready:,}"),
-        ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
-    ]
-    if counts.delayed or counts.waiting:
-        rows.append(("waiting", f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"))
-    if counts.oldest_ms:
-        rows.append(("oldest", format_duration(counts.oldest_ms)))
-    rows.append(("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"))
-    rows += [(f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())]
-    rows += [(f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())]
-    return "\n".join([*format_table([*rows, *status_rows(queue)]), *consumer_lines(queue)])
-
-
-def _describe_failures(queue: pb.Queue) -> str:
-    if not queue.limits.HasField("deliveries"):
-        return f"requeued; rejected ones go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "requeued"
-    where = f"go to {queue.dead_letter_queue}" if queue.dead_letter_queue else "are deleted"
-    return f"{where} at failure {queue.limits.deliveries}"
-
-
-def _describe_access(access: pb.QueueAccess) -> str:
-    sides = (("publish", access.producers), ("consume", access.consumers))
-    limited = [
-        f"nobody may {name}" if [*entries] == [_NOBODY] else f"only {', '.join(entries)} may {name}"
-        for name, entries in sides
-        if entries
-    ]
-    return "; ".join(limited) or "decided by roles"
+    return CommandResult(access, describe_access(access))
 
 
 COMMANDS: Final = {
     "list": list_queues,
     "show": show,
     "create": create,
+    "update": update,
     "set-limits": set_limits,
     "delete": delete,
     "bind": bind,

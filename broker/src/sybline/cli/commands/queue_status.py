@@ -1,7 +1,7 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.output import format_duration, format_table
-from sybline.console.troubles import count_rejected, find_troubles
+from sybline.console.troubles import SKIPPED, count_rejected, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
 _KINDS = {pb.CONSUMER_KIND_STREAM: "stream", pb.CONSUMER_KIND_POLLING: "polling"}
@@ -15,6 +15,8 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
     if rejected := count_rejected(queue):
         last = f", the last {format_duration(counts.last_rejected_ms_ago)} ago" if counts.last_rejected_ms_ago else ""
         rows.append(("rejected publishes", f"{rejected:,} for lack of room{last}"))
+    if skipped := queue.totals.refused.get(SKIPPED):
+        rows.append(("skipped publishes", f"{skipped:,} for lack of room"))
     return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_troubles(queue)]
 
 

@@ -3,14 +3,16 @@
 from typing import Any, Final
 
 from sybline.cli.arguments import add_group, whole_number
+from sybline.cli.commands.option_flags import add_option_flags
 from sybline.cli.runner import add_action, add_confirmation
-from sybline.queue_options import LIMITS
+from sybline.queue_options import FIELDS, LIMITS
 
 _MODULE: Final = "sybline.cli.commands.queue_commands"
 _EXAMPLES: Final = """\
 examples:
   sybline queues list --watch                              list all queues every 2 seconds
   sybline queues create orders --max-attempts 5 --dead-letters
+  sybline queues update orders --message-ttl 1h --retry-delay 5s
   sybline queues peek orders-dlq                           show dead letters and their reasons
   sybline queues redrive orders                            move dead letters back to orders
   sybline queues allow orders --publish shop --consume role:workers
@@ -24,7 +26,7 @@ def add_to(commands: Any) -> None:
     actions = add_group(commands, "queues", "inspect and manage queues and their messages", _EXAMPLES)
     parser = add_action(actions, _MODULE, "list", "list the queues that you may see")
     parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
-    _add_queue(actions, "show", "show the limits, counters and consumers of a queue", may_watch=True)
+    _add_queue(actions, "show", "show the options, counters and consumers of a queue", may_watch=True)
     parser = _add_queue(actions, "create", "create a queue; succeeds if it exists with the same options")
     parser.add_argument(
         "--routing-key",
@@ -38,9 +40,11 @@ def add_to(commands: Any) -> None:
         action="store_true",
         help="also create the dead-letter queue NAME-dlq, for messages that are rejected or reach --max-attempts",
     )
-    _add_limits(parser, default="the setting {setting}")
-    parser = _add_queue(actions, "set-limits", "change the limits of a queue; its messages are kept")
-    _add_limits(parser, default="unchanged")
+    add_option_flags(parser, FIELDS, is_change=False)
+    parser = _add_queue(actions, "update", "change options of a queue; its messages and other options are kept")
+    add_option_flags(parser, [each for each in FIELDS if not each.is_fixed], is_change=True)
+    parser = _add_queue(actions, "set-limits", "like update, for the limits only")
+    add_option_flags(parser, LIMITS, is_change=True)
     parser = _add_queue(actions, "delete", "delete a queue with all its messages")
     add_confirmation(parser, "Delete queue {name} with all its messages?")
     for name, text in (("bind", "bind a queue to a routing key"), ("unbind", "remove a binding")):
@@ -103,18 +107,6 @@ def _add_users(parser: Any, text: str) -> None:
     for name in ("publish", "consume"):
         parser.add_argument(
             f"--{name}", action="append", default=[], metavar="USER", help=f"{text} {name}; role:NAME for a whole role"
-        )
-
-
-def _add_limits(parser: Any, *, default: str) -> None:
-    """Add a flag for each queue option. `default` is the help text for a flag that is left out."""
-    for each in LIMITS:
-        parser.add_argument(
-            *each.flags,
-            dest=each.name,
-            type=whole_number(each.minimum, each.maximum),
-            metavar="N",
-            help=f"{each.help} (default: {default.format(setting=each.setting)})",
         )
 
 

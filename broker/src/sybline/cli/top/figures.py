@@ -13,7 +13,8 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, History
-from sybline.console.troubles import TroubleKind, count_messages, severity
+from sybline.console.troubles import TroubleKind, severity
+from sybline.queue_options import count_messages
 from sybline.v1 import admin_pb2, queues_pb2
 
 _CALL_S: Final = 3.0  # after this timeout, another member is asked
@@ -67,7 +68,7 @@ class Watcher:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
         self._history.take(queues, asyncio.get_running_loop().time())
         rows = self._queue_rows(queues)
-        headline = f"{len(rows):,} queues, {sum(map(count_messages, queues)):,} messages"
+        headline = f"{len(rows):,} queues, {sum(count_messages(each.counts) for each in queues):,} messages"
         if troubled := sum(row[-1] != "-" for row in rows):
             headline += f", {troubled:,} with trouble"
         if membership.leader:
@@ -94,7 +95,7 @@ class Watcher:
 
     def _queue_rows(self, queues: Sequence[queues_pb2.Queue]) -> Rows:
         """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
-        totals = {queue.name: count_messages(queue) for queue in queues}
+        totals = {queue.name: count_messages(queue.counts) for queue in queues}
         troubles = {queue.name: [each.kind for each in self._history.troubles(queue)] for queue in queues}
         for queue in queues:
             if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:

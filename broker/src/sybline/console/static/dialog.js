@@ -39,6 +39,7 @@ export function compare(before, text) {
  * Open a dialog.
  * fields: [{name, label, type, value, hint, required, options}]. Options are [[value, label]]; the type "list" is
  * parsed by `listed`.
+ * more: Further fields, which are folded away at first.
  * typed: A name that the user must type to confirm.
  * shown(values): Returns the equivalent command.
  * run(values, say): Performs the action and returns the result's text. Then `done` is called, and live.js refreshes the
@@ -48,6 +49,7 @@ export function ask({
   title,
   text = "",
   fields = [],
+  more = [],
   typed = "",
   action,
   danger = false,
@@ -58,7 +60,7 @@ export function ask({
   const problem = h("p.warn", { role: "alert" }),
     result = h("p", { role: "status" }),
     line = h("code");
-  const inputs = fields.map((field) => {
+  const inputs = [...fields, ...more].map((field) => {
     // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
     const autocomplete = field.type === "password" ? "new-password" : "off";
     const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
@@ -68,11 +70,19 @@ export function ask({
       return h(
         "select",
         settings,
-        field.options.map(([value, label]) => h("option", { value }, label)),
+        field.options.map(([value, label]) => h("option", { value, selected: value === field.value }, label)),
       );
     if (field.type === "checkbox") return h("input", { ...settings, type: "checkbox", checked: field.value });
     return h("input", { ...settings, type: field.type ?? "text", min: field.min, value: field.value ?? "" });
   });
+  const labels = [...fields, ...more].map((field, i) =>
+    h(
+      field.type === "checkbox" ? "label.check" : "label",
+      h("span", field.label),
+      inputs[i],
+      field.hint && h("small", field.hint),
+    ),
+  );
   const proof = h("input", { autocomplete: "off", spellcheck: "false", "aria-label": `Type ${typed}` });
   const go = h(danger ? "button.danger" : "button.primary", action),
     close = button("Cancel", () => dialog.close());
@@ -114,14 +124,8 @@ export function ask({
       { onsubmit: submit, oninput: changed },
       h("h2", { id: "dialog-title" }, title),
       text && h("p", text),
-      fields.map((field, i) =>
-        h(
-          field.type === "checkbox" ? "label.check" : "label",
-          h("span", field.label),
-          inputs[i],
-          field.hint && h("small", field.hint),
-        ),
-      ),
+      labels.slice(0, fields.length),
+      more.length > 0 && h("details", h("summary", "More options"), h("div", labels.slice(fields.length))),
       typed && h("label", h("span", "Type the name ", h("code", typed), " to confirm"), proof),
       shown && h("p.command", h("span", "Equivalent command"), line),
       problem,

@@ -51,6 +51,10 @@ export function table(columns, rows, kind = "table") {
   return h(kind, h("thead", h("tr", heads)), rows);
 }
 
+/** Make the children of a `dl.pairs` from [label, text, tooltip]. Those without a text are left out. */
+export const pairs = (rows) =>
+  rows.filter(([, text]) => text).map(([label, text, title]) => h("div", { title }, h("dt", label), h("dd", text)));
+
 /** Set a node's text only if it differs, so that unchanged rows cause no layout. */
 export function setText(node, text) {
   const shown = shownIn(node, text ?? "");

@@ -2,11 +2,34 @@
 import { call, can } from "./api.js";
 import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, command } from "./dialog.js";
-import { age, button, h, put, setText, table } from "./dom.js";
+import { age, button, h, pairs, put, setText, table } from "./dom.js";
 import { explain } from "./redrive.js";
 
 const PAGE = 50;
 const COLUMNS = { "#": "n", Body: "", State: "wide", Age: "n", Failed: "n wide" };
+
+/** Return a Unix time in milliseconds as local time, and how far ahead it is; "" for 0. */
+function moment(ms) {
+  if (!Number(ms)) return "";
+  const aheadS = (Number(ms) - Date.now()) / 1000;
+  return new Date(Number(ms)).toLocaleString() + (aheadS >= 1 ? ` (in ${age(aheadS)})` : "");
+}
+
+const stateOf = (message) => message.state.replace("MESSAGE_STATE_", "").toLowerCase();
+
+/** Return what steers the delivery of a message. */
+const deliveryOf = (message) => [
+  ["State", stateOf(message)],
+  ["Due", moment(message.ready_at_ms)],
+  ["Expires", moment(message.expires_at_ms)],
+  ["Priority", message.priority > 0 && String(message.priority)],
+  ["Group", message.group],
+  ["Exchange", message.destination?.exchange],
+  ["Routing key", message.destination?.routing_key],
+];
+
+const describeDeath = ({ queue, reason, count, at_ms: atMs }) =>
+  `${queue}: ${explain(reason)}, ${count > 1 ? `${count} times, last ` : ""}at ${moment(atMs)}`;
 
 /** Return a message's two rows: a summary, and the details that a click expands. */
 function messageRows(queue, message, number, actions) {
@@ -33,8 +56,11 @@ function messageRows(queue, message, number, actions) {
         h("span", "id ", h("code", message.id), note),
         h("span", actions(message), buttons),
       ),
+      h("dl.pairs", pairs(deliveryOf(message))),
       letter &&
         h("p", `From ${letter.queue}: ${explain(letter.reason)}. Failed attempts: ${letter.failures}.`),
+      letter?.deaths.length > 0 &&
+        h("dl.pairs", h("div", h("dt", "Deaths"), letter.deaths.map((death) => h("dd", describeDeath(death))))),
       headers.length > 0 && h("p", headers.map(([key, value]) => `${key}: ${value}`).join(" · ")),
       ...text,
     ];
@@ -45,15 +71,15 @@ function messageRows(queue, message, number, actions) {
     "tr",
     h("td.n", String(number)),
     h("td", open),
-    h("td.wide", message.state.replace("MESSAGE_STATE_", "").toLowerCase()),
+    h("td.wide", stateOf(message)),
     h("td.n", age(Number(message.age_ms) / 1000)),
     h("td.n.wide", failures ? h("span.warn", String(failures)) : "0"),
   );
   return [row, full];
 }
 
-/** Return the paged table of messages. `begin()` reloads the first page. */
-export function messageTable(name) {
+/** Return the paged table of messages. `begin()` reloads the first page. Only a dead-letter queue can redrive. */
+export function messageTable(name, isDeadLetterQueue) {
   const rows = h("tbody"),
     note = h("p", "Peeking does not consume messages."),
     more = h("button", { type: "button", hidden: true, onclick: () => load(next) }, "Show more");
@@ -88,7 +114,7 @@ export function messageTable(name) {
     );
   const remove = (message) => act(message, "Delete", "It will be lost.", "queues purge", "Queues/PurgeQueue", "danger");
   const actions = (message) => [
-    message.dead_letter && can("RedriveQueue", name) && redrive(message),
+    message.dead_letter && isDeadLetterQueue() && can("RedriveQueue", name) && redrive(message),
     message.state === "MESSAGE_STATE_READY" && can("PurgeQueue", name) && remove(message),
   ];
 

@@ -31,7 +31,7 @@ const VIEWS = [
   ["Growing", has("growing")],
   ["Busy", (q) => q.in + q.out > 100],
   ["Dead letters", (q) => q.origin !== null],
-  ["Empty", (q) => q.ready + q.leased + q.delayed === 0],
+  ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0],
 ];
 
 const signed = (n) => (n < 0 ? "−" : "+") + count(Math.abs(n));
@@ -117,17 +117,22 @@ export function queuesPage(main) {
     const path = pathOf(q.name),
       spark = sparkline(),
       note = h("small.warn"),
+      ready = h("span"),
+      held = h("small"),
       moves = h("small.moves");
     const cells = Object.fromEntries(COLUMNS.map(([key, , kind]) => [key, h("td", { class: kind })]));
     cells.name.append(h("a", { href: path, title: q.name }, q.name), note, moves);
+    cells.ready.append(ready, held);
     cells.trend.append(spark.svg);
     const row = h("tr", { onclick: (event) => event.target.closest("a") || go(path) }, Object.values(cells));
-    return (q.view = { cells, note, moves, spark, row });
+    return (q.view = { cells, note, ready, held, moves, spark, row });
   }
 
   function draw(q) {
-    const { cells, note, moves, spark, row } = viewOf(q);
-    setText(cells.ready, count(q.ready));
+    const { cells, note, ready, held, moves, spark, row } = viewOf(q);
+    setText(ready, count(q.ready));
+    const others = [q.blocked && `${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
+    setText(held, others.filter(Boolean).join(", "));
     setText(cells.in, rate(q.in));
     setText(cells.out, rate(q.out));
     setText(cells.leased, count(q.leased));

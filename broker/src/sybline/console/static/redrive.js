@@ -5,7 +5,11 @@ import { count, messages } from "./dom.js";
 
 const STEP = 1000;
 
-const REASONS = { delivery_limit: "reached max attempts", discarded: "rejected by a consumer" };
+const REASONS = {
+  delivery_limit: "reached max attempts",
+  discarded: "rejected by a consumer",
+  overflow: "dropped from a full queue",
+};
 
 /** Say in words why a message is in a dead-letter queue. */
 export const explain = (reason) => REASONS[reason] ?? (reason || "published here");

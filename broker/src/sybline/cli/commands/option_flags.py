@@ -1,0 +1,42 @@
+"""The flags for the options of a queue."""
+
+import argparse
+from collections.abc import Iterable
+from functools import partial
+from typing import Any
+
+from sybline.cli.arguments import parse_text, whole_number
+from sybline.queue_options import Choice, Duration, Flag, Limit, Number, QueueField
+from sybline.util.text import trim
+
+
+def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bool) -> None:
+    """Add a flag for each option. A flag that is left out leaves its option unspecified."""
+    group = parser.add_argument_group("queue options")
+    for each in fields:
+        default = "unchanged" if is_change else _describe_default(each)
+        group.add_argument(*each.flags, dest=each.name, help=f"{each.help} (default: {default})", **_value_of(each))
+
+
+def _describe_default(field: QueueField) -> str:
+    return f"the setting {field.setting}" if isinstance(field, Limit) else field.show(field.default) or "none"
+
+
+def _value_of(field: QueueField) -> dict[str, Any]:
+    """Return the arguments of `add_argument` that say how the value is written."""
+    if isinstance(field, Duration):
+        return {"type": partial(_parse_duration, field), "metavar": "DURATION"}
+    if isinstance(field, Number):
+        return {"type": whole_number(field.minimum, field.maximum), "metavar": "N"}
+    if isinstance(field, Choice):
+        return {"choices": field.choices}
+    if isinstance(field, Flag):
+        return {"action": argparse.BooleanOptionalAction}
+    return {"type": parse_text, "metavar": "NAME"}
+
+
+def _parse_duration(field: Duration, text: str) -> int:
+    milliseconds = field.parse(trim(text))
+    if milliseconds is None:
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_text}")
+    return milliseconds
