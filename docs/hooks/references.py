@@ -13,7 +13,7 @@ import yaml
 from sybline import limits
 from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
-from sybline.queue_options import LIMITS
+from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
 from sybline_operator.metrics import Metrics
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -130,20 +130,31 @@ def _metrics() -> Iterator[str]:
 
 
 def _queue_options() -> Iterator[str]:
-    yield _table(
-        ("option", "flag", "meaning", "range", "default", "older names"),
-        (
-            (
-                f"`{each.name}`",
-                f"`{each.flags[0]}`",
-                each.help,
-                f"{each.minimum} to {each.maximum:,}",
-                f"the setting `{each.setting}`, initially {f'{each.default:,}' if each.default else 'no limit'}",
-                ", ".join(f"`{name}`" for name in (each.key, *each.flags[1:], each.python_alias) if name),
-            )
-            for each in LIMITS
-        ),
+    rows = (
+        (f"`{each.name}`", f"`{each.flags[0]}`", each.help, _range_of(each), _default_of(each), _notes_on(each))
+        for each in FIELDS
     )
+    yield _table(("option", "flag", "meaning", "range", "default", "notes"), rows)
+
+
+def _range_of(option: QueueField) -> str:
+    if isinstance(option, Duration):
+        return f"{option.show(option.minimum)} to {option.show(option.maximum)}"
+    return f"{option.minimum} to {option.maximum:,}" if isinstance(option, Number) else option.allowed
+
+
+def _default_of(option: QueueField) -> str:
+    if isinstance(option, Limit):
+        return f"the setting `{option.setting}`, initially {f'{option.default:,}' if option.default else 'no limit'}"
+    return option.show(option.default) or "none"
+
+
+def _notes_on(option: QueueField) -> str:
+    notes = ["fixed at creation"] * option.is_fixed + ["also for a dead-letter queue"] * option.applies_to_dead_letters
+    if isinstance(option, Limit):
+        names = (option.key, *option.flags[1:], option.python_alias)
+        notes.append("older names: " + ", ".join(f"`{name}`" for name in names if name))
+    return "; ".join(notes)
 
 
 def _limits() -> Iterator[str]:

@@ -17,6 +17,7 @@ from tests.support.browsers import chromium, open_page, watch_for_faults
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_scene import log_in, serve_console
+from tests.support.python_client import connect
 from tests.support.refusals import refused
 
 pytestmark = pytest.mark.integration
@@ -319,3 +320,34 @@ async def test_bidirectional_controls_in_a_name_are_visible(page: Page, client: 
     await page.get_by_role("link", name="Users").click()
     await page.get_by_role("button", name="New user").click()
     await expect(page.locator("[type=password]")).to_have_attribute("autocomplete", "new-password")
+
+
+async def test_a_queue_is_created_with_options_and_shows_what_steers_its_messages(page: Page, api: Api) -> None:
+    await log_in(page)
+    await page.get_by_role("link", name="Queues").click()
+    await page.get_by_role("button", name="New queue").click()
+    await page.get_by_text("More options").click()
+    await page.locator("[name=overflow]").select_option("drop_oldest")
+    await page.locator("[name=single_active_consumer]").check()
+    created = "jobs was created. Publish to the routing key jobs."
+    await fill(page, "Create", created, name="jobs", message_ttl_ms="1h30m", max_priority="5")
+    async with connect(api) as broker:
+        await broker.publish("jobs", b"first", group="ann")
+        await broker.publish("jobs", b"second", group="ann", priority=3)
+        await broker.publish("jobs", b"later", delay=600)
+        await expect(page.get_by_text("1 blocked, +1 scheduled")).to_be_visible()
+        await page.goto("/queues?name=jobs")
+        delivery = page.get_by_label("Delivery")
+        await expect(delivery).to_contain_text("Scheduled1Blocked1Overflowdrop_oldestMessage TTL90mMax priority5")
+        for body, text in (
+            ("second", r"blockedExpires.*Priority3GroupannRouting keyjobs"),
+            ("later", r"Due.*in 10 min"),
+        ):
+            await page.get_by_role("button", name=body).click()
+            await expect(page.locator("tr.full dl").filter(has_text=re.compile(text))).to_be_visible()
+        await page.get_by_role("button", name="Options").click()
+        await page.locator("[name=single_active_consumer]").uncheck()
+        await fill(page, "Change", "The options were updated.", message_ttl_ms="", retry_delay_ms="5s")
+        await expect(delivery).to_contain_text("Retry delay5s")
+        policy = (await broker.queue_info("jobs")).options.custom_policy()
+    assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}

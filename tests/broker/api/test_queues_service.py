@@ -220,6 +220,8 @@ async def test_a_purge_leaves_what_consumers_work_on_unless_told(client: Client,
 @pytest.mark.parametrize(
     ("method", "fields", "action"),
     [
+        ("DeclareQueue", {}, "CreateQueue"),
+        ("ConfigureQueue", {"options": pb.QueueOptions(retry_factor=3)}, "CreateQueue"),
         ("CreateQueue", {}, "CreateQueue"),
         ("UpdateQueue", {"limits": pb.QueueLimits()}, "CreateQueue"),
         ("DeleteQueue", {}, "DeleteQueue"),

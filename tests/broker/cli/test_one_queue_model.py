@@ -4,11 +4,12 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 from urllib.parse import quote
 
 import pytest
 from kombu import Connection
+from msgspec import structs
 from structlog.testing import capture_logs
 
 import sybline
@@ -20,8 +21,10 @@ from sybline.client.declarations import declare_queue
 from sybline.config.settings import KEYS
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
-from sybline.queue_options import FIELDS, QueueKeywords, QueueOptions
+from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
+from sybline.queue_options import options as queue_options
 from sybline.state_machine.commands import DeclareQueue
+from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, Overflow
 from sybline.v1 import mq_pb2, queues_pb2
 from tests.broker.console.test_app import ask, log_in
 from tests.broker.rest.rest_site import Site, serving_rest
@@ -32,7 +35,25 @@ from tests.support.manual_clock import ManualClock
 from tests.support.python_client import connect
 
 SET_DEFAULTS = "settings set queues.deliveries=5 queues.messages=500 queues.bytes=9000"
-DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5)
+DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5).completed()
+POLICY: dict[str, Any] = {
+    "overflow": "drop_oldest",
+    "message_ttl_ms": 90_000,
+    "max_priority": 3,
+    "retry_delay_ms": 1_500,
+    "retry_delay_max_ms": 7_200_000,
+    "retry_factor": 3,
+    "retry_jitter_percent": 0,
+    "dead_letter_exchange": "failed",
+    "dead_letter_routing_key": "late",
+    "single_active_consumer": True,
+    "expires_ms": 86_400_000,
+}
+POLICY_FLAGS = (
+    "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "
+    "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
+    "--single-active-consumer --expires 1d"
+)
 
 
 @pytest.fixture
@@ -80,6 +101,22 @@ async def test_all_entry_points_create_the_same_queue(
             assert (await broker.queue_info(name)).options == QueueOptions(**options).with_defaults(DEFAULTS), name
             await broker.create_queue(name, dead_letters=True, **options)
             assert (await typed(f"queues create {name} {flags} --dead-letters"))[0] == 0
+
+
+async def test_all_entry_points_give_a_queue_the_same_policy(
+    api: Api, site: Site, typed: Typed, tmp_path: Path
+) -> None:
+    assert {each.name for each in POLICY_FIELDS} == {*POLICY, "exclusive", "auto_delete"}
+    assert (await typed(SET_DEFAULTS))[0] == 0
+    assert (await typed(f"queues create command {POLICY_FLAGS}"))[0] == 0
+    (file := tmp_path / "queues.json").write_text(json.dumps({"queues": {"file": POLICY}}))
+    assert (await typed(f"definitions apply {file}"))[0] == 0
+    assert (await site.ask("POST", "/Queues/DeclareQueue", {"name": "rest", "options": POLICY})).status == 200
+    async with connect(api) as broker:
+        await broker.create_queue("client", **POLICY)
+        for name in ("command", "file", "rest", "client"):
+            assert (await broker.queue_info(name)).options == QueueOptions(**POLICY).with_defaults(DEFAULTS), name
+            await broker.create_queue(name, **POLICY)
 
 
 async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
@@ -177,7 +214,7 @@ async def test_the_audit_line_has_every_limit(typed: Typed) -> None:
 
 async def test_invalid_options_are_named(api: Api, site: Site, typed: Typed, tmp_path: Path) -> None:
     response = await site.ask("POST", "/Queues/CreateQueue", {"name": "q", "options": {"max_messages": 0}})
-    assert (response.status, "max_messages must be from 1" in response.text) == (400, True)
+    assert (response.status, "max_messages must be a whole number from 1" in response.text) == (400, True)
     (file := tmp_path / "queues.yaml").write_text("queues: {q: {deliveries: 1, max_attempts: 2}}")
     status, text = await typed(f"definitions apply {file}")
     assert (status, "deliveries is the old name of max_attempts" in text) == (2, True)
@@ -198,8 +235,12 @@ async def test_an_export_has_the_released_keys(typed: Typed) -> None:
 def test_every_option_is_in_the_protos_the_settings_the_log_and_the_client() -> None:
     names = {each.name for each in FIELDS}
     assert names == set(queues_pb2.QueueOptions.DESCRIPTOR.fields_by_name) == set(QueueKeywords.__annotations__)
-    assert {each.key for each in FIELDS} == set(queues_pb2.QueueLimits.DESCRIPTOR.fields_by_name)
-    for each in FIELDS:
+    assert {each.name for each in LIMITS} == set(queues_pb2.PartialLimits.DESCRIPTOR.fields_by_name)
+    assert {each.key for each in LIMITS} == set(queues_pb2.QueueLimits.DESCRIPTOR.fields_by_name)
+    assert {each.name: each.default for each in POLICY_FIELDS} == structs.asdict(DEFAULT_POLICY)
+    assert {each.name for each in FIELDS if each.is_fixed} == set(FIXED_FIELDS)
+    assert get_args(Overflow) == get_args(queue_options.Overflow)
+    assert [name for name in names if f"{name} (" not in (sybline.Broker.create_queue.__doc__ or "")] == []
+    for each in LIMITS:
         assert KEYS[each.setting].is_common
         assert each.stored in DeclareQueue.__struct_fields__
-        assert each.name in (sybline.Broker.create_queue.__doc__ or "")

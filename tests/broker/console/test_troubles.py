@@ -13,9 +13,11 @@ from sybline.v1 import queues_pb2 as pb
 ALERTS = Path(__file__).parents[3] / "charts/sybline-operator/files/alerts.yaml"
 
 
-def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, **counts: Any) -> pb.Queue:
+def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, overflow: str = "", **counts: Any) -> pb.Queue:
     limits = {"messages": most, "bytes": most_bytes}
-    return pb.Queue(routing_keys=list(keys), limits=limits, counts={"consumers": 1, **counts})
+    return pb.Queue(
+        routing_keys=list(keys), limits=limits, options={"overflow": overflow}, counts={"consumers": 1, **counts}
+    )
 
 
 @pytest.mark.parametrize(
@@ -26,6 +28,10 @@ def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, **counts: An
         (queue(ready=90), ["almost full"]),
         (queue(ready=25, leased=25, delayed=25, waiting=25), ["full"]),
         (queue(delayed=101), ["full"]),
+        (queue(scheduled=100), ["full"]),
+        (queue(ready=50, blocked=49), []),
+        (queue(ready=100, overflow="skip"), []),
+        (queue(ready=100, overflow="drop_oldest", last_rejected_ms_ago=1), ["rejecting"]),
         (queue(ready=3, bytes=810, most_bytes=1_000), ["full"]),
         (queue(ready=30, bytes=900, most_bytes=1_000), ["almost full"]),
         (queue(ready=3, bytes=750, most_bytes=1_000), []),
@@ -37,6 +43,10 @@ def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, **counts: An
 )
 def test_every_trouble_is_found_and_the_most_severe_is_first(given: pb.Queue, kinds: list[str]) -> None:
     assert [each.kind for each in find_troubles(given)] == kinds
+
+
+def test_skipped_messages_are_not_rejected_publishes() -> None:
+    assert troubles.count_rejected(pb.Queue(totals={"refused": {"skipped": 5, "queue_full": 2}})) == 2
 
 
 def test_the_text_names_the_limit_that_is_reached() -> None:
@@ -55,3 +65,9 @@ def test_the_alerts_have_the_same_thresholds() -> None:
     assert expressions["SyblineQueueAlmostFull"].endswith(f">= {troubles.ALMOST_FULL}")
     assert expressions["SyblineMessageUnacked"].endswith(f">= {troubles.UNACKED_S}")
     assert f"[{troubles.REJECTED_WITHIN_S // 60}m]" in expressions["SyblineQueueRejectsPublishes"]
+
+
+def test_no_alert_fires_for_a_full_queue_that_skips_or_drops() -> None:
+    text = ALERTS.read_text()
+    assert set(re.findall(r"sybline_queue_fill_ratio(\{.*?\}|)", text)) == {'{overflow=""}'}
+    assert set(re.findall(r"sybline_publish_refused_total(\{.*?\}|)", text)) == {'{reason!="skipped"}'}

@@ -1,9 +1,11 @@
 """Lines in the log for messages that left without an ack."""
 
+import pytest
 from structlog.testing import capture_logs
 
 from sybline.state_machine.state import Loss
-from sybline.telemetry.losses import LOSS_LINES_MAX, write_losses
+from sybline.telemetry import losses as losses_module
+from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
 
 
 def test_a_failed_message_is_a_warning_and_names_its_queue_the_reason_and_where_it_is_now() -> None:
@@ -23,3 +25,14 @@ def test_many_queues_that_lose_messages_at_once_share_a_line() -> None:
     assert len(lines) == LOSS_LINES_MAX + 1
     assert lines[-1]["messages"] == 1 + 2 + 3 + 4 + 5
     assert sum(line["messages"] for line in lines) == sum(losses.values())
+
+
+async def test_expiry_and_overflow_are_added_up_while_failures_are_logged_at_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(losses_module, "LOSS_LOG_S", 0.001)
+    monkeypatch.setattr(losses_module, "ROUTINE_LOG_S", 0.003)
+    rounds = [{Loss("q", "expired"): 2, Loss("q", "delivery_limit"): 1}] * 4  # the first is dropped
+    with capture_logs() as lines, pytest.raises(IndexError):
+        await log_losses(rounds.pop)
+    assert [(line["reason"], line["messages"]) for line in lines] == [*[("delivery_limit", 1)] * 3, ("expired", 6)]

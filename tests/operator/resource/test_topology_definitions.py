@@ -1,16 +1,17 @@
 """The CRDs of SyblineQueue and SyblineUser agree with the operator, the broker and the manual."""
 
+import re
 from pathlib import Path
 
 import pytest
 import yaml
-from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import LIMITS
+from sybline.queue_options import Choice, Duration, Limit, Number
 from sybline.state_machine.actions import ENTITY_ACTIONS
+from sybline.util.durations import parse_duration_ms
 from sybline_operator.json_object import Json
 from sybline_operator.resource.definitions import read_crds
-from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, QueueSpec, UserSpec
+from sybline_operator.resource.topology import QUEUE_KIND, QUEUE_OPTIONS, USER_KIND, QueueSpec, UserSpec
 from sybline_operator.topology.resources import Reason
 from sybline_operator.topology.users import ACTIONS
 from tests.operator.resource.test_definition import fields
@@ -23,12 +24,19 @@ QUEUE, USER = (SCHEMAS[kind]["properties"]["spec"]["properties"] for kind in (QU
 
 
 def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
-    options = {to_camel(each.name): each for each in LIMITS}
+    options = QUEUE_OPTIONS
     assert set(QUEUE) == {"cluster", "name", *options, *(field.alias for field in QueueSpec.model_fields.values())}
     assert set(QUEUE["deadLetterQueue"]["properties"]) == {k for k, v in options.items() if v.applies_to_dead_letters}
     for name, option in options.items():
-        assert (QUEUE[name]["minimum"], QUEUE[name].get("maximum", option.maximum)) == (option.minimum, option.maximum)
-        assert option.setting in QUEUE[name]["description"]
+        schema = QUEUE[name]
+        if isinstance(option, Duration):
+            for text in ("0", "30s", "1h30m", "500ms", "7d", "30", "1.5s", "1w", "s", ""):
+                assert bool(re.search(schema["pattern"], text)) == (parse_duration_ms(text) is not None), text
+        elif isinstance(option, Number):
+            assert (schema["minimum"], schema.get("maximum", option.maximum)) == (option.minimum, option.maximum)
+        elif isinstance(option, Choice):
+            assert tuple(schema["enum"]) == option.choices
+        assert not isinstance(option, Limit) or option.setting in schema["description"]
 
 
 def test_a_user_has_the_fields_of_its_spec_and_they_cover_every_action_on_a_name() -> None:

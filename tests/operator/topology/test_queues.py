@@ -3,6 +3,7 @@
 import pytest
 
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
+from sybline.state_machine.policy import QueuePolicy
 from sybline_operator import limits
 from sybline_operator.topology.brokers import Brokers, unreachable
 from tests.operator.topology_world import CLUSTER, World
@@ -160,3 +161,41 @@ async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world
     world.delete(paths[1])
     await world.settle()
     assert world.machine.queue_names() == ["billing.x", QUEUE]
+
+
+async def test_a_queue_gets_its_policy_and_a_change_by_hand_is_undone(world: World) -> None:
+    options = {"messageTtl": "1m30s", "overflow": "skip", "maxPriority": 3, "retryJitterPercent": 0}
+    path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"messageTtl": "7d"})
+    await world.settle()
+    policy = QueuePolicy(message_ttl_ms=90_000, overflow="skip", max_priority=3, retry_jitter_percent=0)
+    assert world.machine.queue(QUEUE).policy == policy
+    assert world.machine.queue(f"{QUEUE}-dlq").policy == QueuePolicy(message_ttl_ms=604_800_000)
+    world.by_hand(ConfigureQueue(world.api.admin, QUEUE, 100_000, -1, 0, QueuePolicy(max_priority=3, retry_factor=9)))
+    await world.settle()
+    assert world.machine.queue(QUEUE).policy == policy
+    assert "message_ttl_ms: 0 -> 90s" in world.status(path)["lastDrift"]["message"]
+
+
+async def test_options_that_cannot_apply_are_reported(world: World) -> None:
+    exclusive = QueuePolicy(exclusive=True, overflow="skip")
+    world.by_hand(DeclareQueue(world.api.admin, "shop.taken", "shop.taken", 5, -1, False, policy=exclusive))
+    paths = (
+        world.queue("short", messageTtl="1ms"),
+        world.queue("slow", retryDelay="2h"),
+        world.queue("leaky", deadLetterRoutingKey="billing.paid"),
+        world.queue("taken"),
+    )
+    await world.settle()
+    assert [*map(world.reason, paths)] == ["InvalidSpec", "InvalidSpec", "NotAllowed", "Conflict"]
+    assert world.machine.queue_names() == ["shop.taken"]
+
+
+async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(world: World) -> None:
+    shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
+    world.set_cluster(tenants=[shop, billing])
+    world.queue("orders", deadLetterExchange="billing.failed")
+    await world.settle()
+    assert world.machine.queue(QUEUE).policy.dead_letter_exchange == "billing.failed"
+    world.set_cluster(tenants=[shop])
+    await world.settle()
+    assert world.machine.queue(QUEUE).policy == QueuePolicy()

@@ -216,7 +216,7 @@ def _naming_option(template: str) -> _Mapper:
     def build(rejected: Rejected) -> CallError:
         (option,) = rejected.values
         reason, facts = rejected.reason.name, {"field": option}
-        return call_error("FAILED_PRECONDITION", template, rejected.subject, Word(option), reason=reason, facts=facts)
+        return call_error("FAILED_PRECONDITION", template, rejected.subject, option, reason=reason, facts=facts)
 
     return build
 
@@ -290,7 +290,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.USER_PROTECTED: _text(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
-    Reason.OPTION_FIXED: _naming_option("{1} of queue {0} cannot change; delete the queue, or create another one"),
+    Reason.OPTION_FIXED: _naming_option("the option {1} of queue {0} is fixed; to change it, create another queue"),
     Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
     Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only to consume streams"),
     Reason.LIMIT: _limit,

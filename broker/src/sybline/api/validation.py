@@ -51,13 +51,13 @@ def check_routing_key(key: str, *, field: str = "routingKey", what: str = "routi
     _check_name(key, what, field, limits.QUEUE_NAME_BYTES_MAX)
 
 
-def check_exchange_name(name: str, *, field: str) -> None:
+def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -> None:
     """Check the name of an exchange. Permissions put a `/` between it and a routing key (A-7)."""
     if not name:
         raise invalid(field, "exchange name cannot be empty; the default exchange has the routing keys of queues")
-    _check_name(name, "exchange name", field, limits.QUEUE_NAME_BYTES_MAX)
+    _check_name(name, what, field, limits.QUEUE_NAME_BYTES_MAX)
     if "/" in name:
-        raise invalid(field, "exchange name must not contain '/': {}", name)
+        raise invalid(field, "{} must not contain '/': {}", Word(what), name)
 
 
 def check_binding_key(key: str, *, field: str) -> None:
@@ -198,6 +198,14 @@ def check_new_queue(request: mq_pb2.QueueInfo) -> None:
     check_queue_name(request.name, field="name", dead_letter=request.hasDLQueue)
     if not request.size:
         raise invalid("size", "size must be more than zero")
+
+
+def check_dead_letter_target(exchange: str | None, routing_key: str | None) -> None:
+    """Check the options `dead_letter_exchange` and `dead_letter_routing_key` of a queue, where they are set."""
+    if exchange:
+        check_exchange_name(exchange, field="options.dead_letter_exchange", what="dead_letter_exchange")
+    if routing_key:
+        check_routing_key(routing_key, field="options.dead_letter_routing_key", what="dead_letter_routing_key")
 
 
 def check_binding(request: mq_pb2.AddRoute | mq_pb2.DeleteRoute) -> None:

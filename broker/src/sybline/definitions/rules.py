@@ -4,11 +4,16 @@ A member calls this before it starts with a definitions file, and the operator b
 """
 
 from sybline.api.errors import CallError, build_text
-from sybline.api.validation import check_queue_name, check_role_document, check_routing_key, check_user_name
+from sybline.api.validation import (
+    check_dead_letter_target,
+    check_queue_name,
+    check_role_document,
+    check_routing_key,
+    check_user_name,
+)
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
 from sybline.definitions.model import Definitions, InvalidDefinitions
-from sybline.queue_options import POLICY_FIELDS, Name
 from sybline.state_machine.commands import Permission
 
 
@@ -33,9 +38,7 @@ def _check(wanted: Definitions) -> None:
         check_queue_name(name, dead_letter=bool(queue.get("dead_letters")))
         for key in queue.get("routing_keys") or ():
             check_routing_key(key)
-        for each in POLICY_FIELDS:
-            if isinstance(each, Name) and queue.get(each.name):
-                check_routing_key(queue[each.name], what=each.name)
+        check_dead_letter_target(queue.get("dead_letter_exchange"), queue.get("dead_letter_routing_key"))
     for name, rights in wanted.roles.items():
         permissions = [
             Permission(action, tuple(right.get("allow") or ()), tuple(right.get("deny") or ()))

@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sybline.api.errors import Word
-from sybline.api.validation import check_routing_key, invalid
-from sybline.queue_options import LIMITS, POLICY_FIELDS, InvalidOption, Name, QueueOptions
+from sybline.api.validation import check_dead_letter_target, invalid
+from sybline.queue_options import LIMITS, InvalidOption, QueueOptions
 from sybline.v1 import queues_pb2 as pb
 
 
@@ -28,9 +28,7 @@ def read_requested(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
         raise invalid("options", "this member does not know the option with field number {}", unknown[0].field_number)
     with naming_invalid_options():
         options.check()
-    for each in POLICY_FIELDS:
-        if isinstance(each, Name) and (name := getattr(options, each.name)):
-            check_routing_key(name, field=f"options.{each.name}", what=each.name)
+    check_dead_letter_target(options.dead_letter_exchange, options.dead_letter_routing_key)
     return options
 
 

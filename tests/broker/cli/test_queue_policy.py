@@ -1,0 +1,251 @@
+"""Declaring, changing, showing and exporting the options of a queue besides its limits."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+import sybline
+from sybline.api.admin import service
+from sybline.api.admin.option_requests import read_requested
+from sybline.api.dispatch import Method
+from sybline.api.errors import CallError
+from sybline.cli.commands.queue_texts import list_messages_table
+from sybline.cli.main import build_parser
+from sybline.errors import MembersTooOld
+from sybline.state_machine import versions
+from sybline.state_machine.commands import AnyCommand
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.replies import AnyReply
+from sybline.v1 import mq_pb2
+from sybline.v1 import queues_pb2 as pb
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api, serving_api
+from tests.support.python_client import connect
+
+
+@pytest.fixture
+async def broker(api: Api) -> AsyncIterator[sybline.Broker]:
+    async with connect(api) as connected:
+        yield connected
+
+
+def policy_of(api: Api, name: str) -> QueuePolicy:
+    queue = api.log.machine.queue(name)
+    assert queue is not None, name
+    return queue.policy
+
+
+async def apply(typed: Typed, folder: Path, queues: dict[str, Any], flags: str = "") -> tuple[int, str]:
+    (file := folder / "queues.json").write_text(json.dumps({"queues": queues}))
+    return await typed(f"definitions apply {file} {flags}")
+
+
+# --- declaring and changing ---
+async def test_a_declaration_matches_what_it_specifies_now_or_at_creation(api: Api, broker: sybline.Broker) -> None:
+    await broker.create_queue("q", message_ttl_ms=1_000, max_priority=2)
+    await broker.update_queue("q", message_ttl_ms=2_000)
+    matching: list[dict[str, Any]] = [{}, {"max_priority": 2}, {"message_ttl_ms": 1_000}, {"message_ttl_ms": 2_000}]
+    for options in matching:
+        await broker.create_queue("q", **options)
+    with pytest.raises(sybline.BrokerError, match="exists with message_ttl_ms 2000, asked for 0"):
+        await broker.create_queue("q", message_ttl_ms=0)
+    with pytest.raises(sybline.BrokerError, match="exists with exclusive false, asked for true"):
+        await broker.create_queue("q", exclusive=True)
+    assert policy_of(api, "q") == QueuePolicy(message_ttl_ms=2_000, max_priority=2)
+
+
+async def test_the_released_methods_accept_and_keep_a_policy(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q", max_messages=7, retry_delay_ms=5)
+    async with api.client() as client:
+        await client.call("CreateQueue", mq_pb2.QueueInfo(name="q", routingKey="q", size=7))
+    assert (await typed("queues set-limits q --max-bytes 80"))[0] == 0
+    await broker.update_queue("q", max_attempts=3)
+    options = (await broker.queue_info("q")).options
+    assert (options.max_messages, options.max_bytes, options.max_attempts, options.retry_delay_ms) == (7, 80, 3, 5)
+
+
+async def test_the_blocking_client_declares_and_changes_a_queue(api: Api) -> None:
+    def run() -> sybline.QueueInfo:
+        with connect(api).blocking() as blocking:
+            blocking.create_queue("q", auto_delete=True)
+            blocking.update_queue("q", max_messages=5, message_ttl_ms=60)
+            return blocking.queue_info("q")
+
+    options = (await asyncio.to_thread(run)).options
+    assert (options.auto_delete, options.overflow, options.max_messages, options.message_ttl_ms) == (
+        True,
+        "skip",
+        5,
+        60,
+    )
+
+
+async def test_invalid_options_and_combinations_are_named_and_create_nothing(api: Api, broker: sybline.Broker) -> None:
+    cases: list[tuple[dict[str, Any], str]] = [
+        ({"message_ttl_ms": 49}, "message_ttl_ms must be 0, or milliseconds from 50 to"),
+        ({"max_priority": 32}, "max_priority must be a whole number from 0 to 31, not 32"),
+        ({"overflow": "drop"}, "overflow must be reject, skip or drop_oldest, not 'drop'"),
+        ({"exclusive": 1}, "exclusive must be true or false"),
+        ({"dead_letter_exchange": "a/b"}, "dead_letter_exchange must not contain '/'"),
+        ({"dead_letter_routing_key": "a,b"}, "dead_letter_routing_key must not contain ','"),
+        ({"dead_letter_exchange": "x", "dead_letters": True}, "dead_letter_exchange cannot be set on a queue that has"),
+        ({"auto_delete": True, "overflow": "reject"}, "overflow must be skip or drop_oldest"),
+        ({"retry_delay_ms": 3_600_001}, "retry_delay_max_ms must be at least retry_delay_ms"),
+    ]
+    for options, text in cases:
+        with pytest.raises((ValueError, sybline.BrokerError), match=text):
+            await broker.create_queue("q", **options)
+    assert api.log.machine.queue_names() == []
+
+
+async def test_a_change_is_checked_against_the_options_that_stay(api: Api, broker: sybline.Broker) -> None:
+    await broker.create_queue("q", retry_delay_ms=5_000, dead_letters=True)
+    cases: list[tuple[str, dict[str, Any], str]] = [
+        ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5000"),
+        ("q", {"dead_letter_routing_key": "k"}, "has its own dead-letter queue"),
+        ("q", {"exclusive": True}, "the option 'exclusive' of queue 'q' is fixed"),
+        ("q", {}, "at least one option"),
+        ("q-dlq", {"expires_ms": 1_000}, "expires_ms cannot be set on a dead-letter queue"),
+        ("q-dlq", {"max_attempts": 2}, "max_attempts cannot be set on a dead-letter queue"),
+        ("other", {"retry_factor": 3}, "queue does not exist"),
+    ]
+    for name, options, text in cases:
+        with pytest.raises((ValueError, sybline.BrokerError), match=text):
+            await broker.update_queue(name, **options)
+    assert (policy_of(api, "q"), policy_of(api, "q-dlq")) == (QueuePolicy(retry_delay_ms=5_000), QueuePolicy())
+
+
+def test_a_member_checks_ranges_and_rejects_an_option_that_it_does_not_know() -> None:
+    with pytest.raises(CallError, match="retry_factor must be a whole number from 1 to 100, not 0") as raised:
+        read_requested(pb.QueueOptions(retry_factor=0))
+    assert raised.value.field == "options.retry_factor"
+    with pytest.raises(CallError, match="does not know the option with field number 99"):
+        read_requested(pb.QueueOptions.FromString(b"\x98\x06\x01"))
+
+
+# --- members of release 0.2.0 ---
+async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fails_at_once(
+    api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    propose = api.log.propose
+
+    async def propose_in_version_2(command: AnyCommand, *, deadline_s: float) -> AnyReply:
+        if versions.needed_by(command) > 2:
+            raise MembersTooOld("b runs 0.2.0")
+        return await propose(command, deadline_s=deadline_s)
+
+    monkeypatch.setattr(api.log, "propose", propose_in_version_2)
+    await broker.create_queue("q", overflow="reject", exclusive=False)
+    await broker.update_queue("q", max_messages=5, message_ttl_ms=0)
+    async with asyncio.timeout(5):
+        with pytest.raises(sybline.BrokerError, match=r"b runs 0\.2\.0") as raised:
+            await broker.update_queue("q", message_ttl_ms=50)
+    assert raised.value.reason == "MEMBERS_TOO_OLD"
+
+
+async def test_an_old_member_serves_limits_and_never_gets_to_ignore_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+    all_methods = service._queue_methods
+
+    def released_methods(*handlers: Any) -> Iterator[Method[Any]]:
+        return (each for each in all_methods(*handlers) if each.name not in ("DeclareQueue", "ConfigureQueue"))
+
+    monkeypatch.setattr(service, "_queue_methods", released_methods)
+    async with serving_api() as api, connect(api) as broker:
+        await broker.create_queue("q", max_bytes=9)
+        await broker.update_queue("q", max_attempts=2)
+        for call, name in ((broker.create_queue, "new"), (broker.update_queue, "q")):
+            with pytest.raises(sybline.BrokerError) as raised:
+                await call(name, message_ttl_ms=50)
+            assert raised.value.reason == "MEMBERS_TOO_OLD"
+        assert api.log.machine.queue_names() == ["q"]
+
+
+# --- the command line ---
+async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q", single_active_consumer=True, dead_letter_exchange="failed", max_attempts=3)
+    assert "go to the exchange failed at failure 3" in (await typed("queues show q"))[1]
+    with capture_logs() as lines:
+        status, text = await typed(
+            "queues update q --message-ttl 90s --no-single-active-consumer --dead-letter-exchange="
+        )
+    assert (status, policy_of(api, "q")) == (0, QueuePolicy(message_ttl_ms=90_000))
+    assert "message-ttl 90s" in text
+    (audited,) = (line for line in lines if line["event"] == "administered")
+    assert audited.items() >= {"message_ttl_ms": 90_000, "single_active_consumer": False, "max_attempts": 3}.items()
+    header, row = (await typed("queues list"))[1].splitlines()
+    assert (header.split()[-2:], row.endswith("message-ttl 90s")) == (["CONSUMERS", "OPTIONS"], True)
+    assert (await typed("queues update q"))[0] == 2
+
+
+def test_a_duration_needs_a_unit_and_its_range(capsys: pytest.CaptureFixture[str]) -> None:
+    parser = build_parser()
+    for text in ("30", "10ms", "1.5s"):
+        with pytest.raises(SystemExit):
+            parser.parse_args(["queues", "create", "q", "--message-ttl", text])
+        assert "allowed: 0, or a duration such as 30s or 5m, from 50ms to 3650d" in capsys.readouterr().err
+
+
+def test_peek_has_a_column_for_each_feature_that_its_messages_use() -> None:
+    plain = pb.StoredMessage(id=1, state=pb.MESSAGE_STATE_READY, body=b"a", destination={"routing_key": "q"})
+    assert list_messages_table("q", [plain], 0)[0].split() == ["ID", "STATE", "AGE", "FAILED", "REASON", "BODY"]
+    deaths = [{"queue": "a", "reason": "expired", "count": 2}, {"queue": "b", "reason": "discarded", "count": 1}]
+    marked = pb.StoredMessage(
+        id=2,
+        state=pb.MESSAGE_STATE_DELAYED,
+        destination={"exchange": "shop", "routing_key": "eu"},
+        priority=3,
+        group="ann",
+        ready_at_ms=6_000,
+        expires_at_ms=121_000,
+        dead_letter={"deaths": deaths},
+    )
+    row = " ".join(list_messages_table("q", [plain, marked], 1_000)[2].split())
+    assert row == "2 delayed 0 ms 0 expired in a (2 times), discarded in b in 5 s in 2 min 3 ann shop eu (empty)"
+
+
+# --- definitions ---
+async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their_consumers(
+    api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
+) -> None:
+    await broker.create_queue("q", retry_jitter_percent=0, expires_ms=60_000, dead_letters=True)
+    await broker.update_queue("q-dlq", message_ttl_ms=500)
+    await broker.create_queue("mine", exclusive=True, dead_letters=True)
+    await broker.create_queue("ours", auto_delete=True)
+    queues = json.loads((await typed("definitions export --output json"))[1])["queues"]
+    assert queues.keys() == {"q", "q-dlq"}
+    await broker.delete_queue("q")
+    assert (await apply(typed, tmp_path, queues, "--delete --yes"))[0] == 0
+    assert policy_of(api, "q") == QueuePolicy(retry_jitter_percent=0, expires_ms=60_000)
+    assert policy_of(api, "q-dlq") == QueuePolicy(message_ttl_ms=500)
+    assert api.log.machine.queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
+
+
+async def test_a_file_resets_the_options_that_it_leaves_out(
+    api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
+) -> None:
+    await broker.create_queue("q", message_ttl_ms=60_000, max_priority=2)
+    status, text = await apply(typed, tmp_path, {"q": {"max_priority": 2, "overflow": "skip"}})
+    assert (status, policy_of(api, "q")) == (0, QueuePolicy(max_priority=2, overflow="skip"))
+    assert "options of queue q (overflow: reject -> skip; message_ttl_ms: 1m -> 0)" in text
+
+
+async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+    await broker.create_queue("q", max_priority=2)
+    cases: list[tuple[dict[str, Any], str]] = [
+        ({"q": {}}, "queue q: max_priority is 2 and cannot change"),
+        ({"r": {"message_ttl_ms": 5}}, "message_ttl_ms: '5' is not allowed; allowed: 0, or milliseconds from 50"),
+        ({"r": {"overflow": "drop"}}, "allowed: reject, skip or drop_oldest"),
+        ({"r": {"exclusive": True}}, "a queue with exclusive ends with its consumers"),
+        ({"r": {"dead_letters": True, "dead_letter_exchange": "x"}}, "has its own dead-letter queue"),
+        ({"r": {"dead_letters": True}, "r-dlq": {"overflow": "skip"}}, "overflow cannot be set on a dead-letter queue"),
+    ]
+    for queues, expected in cases:
+        status, text = await apply(typed, tmp_path, {"first": {}, **queues})
+        assert status != 0
+        assert expected in text
+    assert api.log.machine.queue_names() == ["q"]

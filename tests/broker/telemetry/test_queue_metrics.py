@@ -1,0 +1,53 @@
+"""The metrics of queues that use delivery features."""
+
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.queues.queue import QueueCounters
+from sybline.state_machine.read import QueueStats
+from sybline.telemetry.queue_metrics import QueueTable
+from tests.broker.telemetry.test_metrics import queue
+
+
+def scrape(*queues: QueueStats, table: QueueTable | None = None) -> dict[str, float]:
+    lines = (table or QueueTable()).write(queues, now_ms=0).splitlines()
+    return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))}
+
+
+def test_scheduled_messages_fill_a_queue_but_are_no_backlog() -> None:
+    page = scrape(queue("q", ready=3, blocked=2, scheduled=5))
+    assert page['sybline_queue_messages{queue="q",state="scheduled"}'] == 5
+    assert page['sybline_queue_blocked_messages{queue="q"}'] == 2
+    assert sum(value for name, value in page.items() if name.startswith("sybline_queue_messages{")) == 8
+    assert page['sybline_queue_fill_ratio{queue="q",limit="messages"}'] == 0.8
+    assert page['sybline_queue_backlog{queue="q"}'] == 3
+
+
+def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that_rejects() -> None:
+    page = scrape(
+        queue("reply", number=1, ready=10, policy=QueuePolicy(exclusive=True, overflow="skip")),
+        queue("idle", number=2, scheduled=2, policy=QueuePolicy(expires_ms=1_000)),
+    )
+    assert [name for name in page if 'queue="_other"' not in name] == []
+    assert page['sybline_queue_messages{queue="_other",state="scheduled"}'] == 2
+    assert page['sybline_queue_fill_ratio{queue="_other",limit="messages"}'] == 0.2
+    assert page['sybline_queue_fill_ratio{queue="_other",limit="messages",overflow="skip"}'] == 1
+
+
+def test_a_queue_that_becomes_temporary_brings_only_its_new_counts() -> None:
+    table = QueueTable()
+    scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
+    page = scrape(
+        queue("q", counters=QueueCounters(published=5_007), policy=QueuePolicy(expires_ms=1_000)), table=table
+    )
+    assert page['sybline_messages_published_total{queue="_other"}'] == 7
+
+
+def test_the_reasons_that_options_imply_begin_at_zero() -> None:
+    page = scrape(
+        queue("a", policy=QueuePolicy(message_ttl_ms=50, overflow="skip")),
+        queue("b", policy=QueuePolicy(overflow="drop_oldest"), dead_letters="b-dlq"),
+    )
+    assert {name for name in page if any(reason in name for reason in ('"expired"', '"skipped"', '="overflow"'))} == {
+        'sybline_messages_removed_total{queue="a",reason="expired"}',
+        'sybline_publish_refused_total{queue="a",reason="skipped"}',
+        'sybline_messages_dead_lettered_total{queue="b",reason="overflow"}',
+    }
