@@ -71,6 +71,12 @@ class Machine:
     def queue_stats(self) -> Iterator[QueueStats]:
         return iter(self._queues)
 
+    def exchange_count(self) -> int:
+        return 2
+
+    def binding_count(self) -> int:
+        return 5
+
     def session_count(self) -> int:
         return self._sessions
 
@@ -253,6 +259,8 @@ def test_the_members_own_view_is_shown(metrics: Metrics) -> None:
         "sybline_log_live_bytes": 3000,
         "sybline_disk_free_bytes": 5000,
         "sybline_sessions": 9,
+        "sybline_exchanges": 2,
+        "sybline_bindings": 5,
         "sybline_consumers": 3,
         "sybline_messages_deleted_total": 6,
     }

@@ -50,7 +50,7 @@ from sybline.v1 import queues_pb2 as pb
 
 _STATIC: Final = Path(__file__).parent / "static"
 _ASSETS: Final = StaticFiles(directory=_STATIC)
-_PAGES: Final = ("overview", "queues", "dead-letters", "consumers", "members", "users")  # as in main.js
+_PAGES: Final = ("overview", "queues", "exchanges", "dead-letters", "consumers", "members", "users")  # as in main.js
 _ADD_SLASH: Final = 'if (!location.pathname.endsWith("/")) location.replace(`${location.origin}${location.pathname}/`);'
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; "

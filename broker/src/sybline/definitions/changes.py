@@ -1,17 +1,17 @@
 """Compares a cluster with a file, and plans the calls that make the cluster match it. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-
-from google.protobuf.message import Message
+from dataclasses import dataclass
 
 from sybline import limits
+from sybline.definitions.exchanges import change_bindings, change_exchanges, check_destinations, delete_exchanges
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
     LIMIT_KEYS,
     OWNER_LIMITS,
     SECTIONS,
     SIDES,
+    Change,
     Definition,
     Definitions,
     InvalidDefinitions,
@@ -20,26 +20,6 @@ from sybline.queue_options import POLICY_FIELDS, InvalidOption, QueueOptions, ch
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
-
-
-@dataclass(frozen=True, slots=True)
-class Change:
-    """One call that brings a cluster closer to a file."""
-
-    action: str  # such as "limits of queue orders"
-    method: str
-    request: Message = field(repr=False)  # may have a password
-    details: str = ""  # old and new values, or what a deletion destroys
-
-    @property
-    def text(self) -> str:
-        """Return the line of a diff."""
-        return f"{self.action} ({self.details})" if self.details else self.action
-
-    @property
-    def is_deletion(self) -> bool:
-        """Return whether it deletes a queue, a user or a role."""
-        return self.method.rpartition(".")[2].startswith("Delete")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +47,8 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         for (section, name), manager in current.managers.items()
         if name in getattr(wanted, section)
     ]
+    if delete:
+        check_destinations(current, wanted)
     managed_users = (user for name, user in current.users.items() if ("users", name) in current.managers)
     held_roles = {role for user in managed_users for role in user["roles"]}
     current, wanted = current.without(current.managers), wanted.without(current.managers)
@@ -77,7 +59,10 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
         *_change_roles(current.roles, wanted.roles),
         *(change for each in users.values() for change in each),
         *(change for change in own if not _restricts_user(change)),
+        *change_exchanges(current, wanted),
         *change_queues(current, wanted),
+        *change_bindings(current, wanted, delete=delete),
+        *(delete_exchanges(current, wanted) if delete else ()),
         *(_delete_queues(current, wanted) if delete else ()),
         *(_delete_users(current, wanted, caller) if delete else ()),
         *(_reset_settings(current, wanted) if delete else ()),
@@ -92,6 +77,8 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
 
 def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[str]:
     left_out = [section for section in SECTIONS if section not in wanted.sections]
+    if "exchanges" in left_out and not current.exchanges:  # an export has no such section then
+        left_out.remove("exchanges")
     if delete and left_out:
         yield f"nothing is deleted in the sections that the file leaves out or leaves blank: {', '.join(left_out)}"
     for name, user in wanted.users.items():

@@ -1,8 +1,8 @@
 """A dry run of changes on a copy of the cluster, so that a file is applied completely or not at all.
 
-The copy is in memory and has the cluster's queues, users, roles and bindings, but no messages. It runs the real API and
-state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do not
-support. Only a concurrent change can still make the real run fail.
+The copy is in memory and has the cluster's queues, exchanges, users and roles, but no messages. It runs the real API
+and state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do
+not support. Only a concurrent change can still make the real run fail.
 """
 
 import asyncio
@@ -23,9 +23,9 @@ from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.clock import SystemClock
-from sybline.definitions.changes import Change, compare
+from sybline.definitions.changes import compare
 from sybline.definitions.in_process_client import InProcessClient
-from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
+from sybline.definitions.model import Change, Definition, Definitions, InvalidDefinitions
 from sybline.errors import MembersTooOld
 from sybline.queue_options import QueueOptions
 from sybline.replication.lone_log import LoneLog

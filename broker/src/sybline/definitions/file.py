@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.definitions.model import SECTIONS, SIDES, Definition, Definitions, InvalidDefinitions
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
+from sybline.exchange_kinds import KINDS
 from sybline.queue_options import (
     LIMITS,
     POLICY_FIELDS,
@@ -27,7 +28,7 @@ from sybline.queue_options import (
 from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
-FILE_VALUES_MAX: Final = 400_000  # enough for as many queues, bindings and users as a cluster may have
+FILE_VALUES_MAX: Final = 600_000  # enough for as many queues, bindings and users as a cluster may have
 _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
@@ -81,6 +82,7 @@ def read_document(where: str, document: Document, read_file: ReadFile) -> Defini
 
     return Definitions(
         queues={name: _read_queue(queue) for name, queue in named("queues")},
+        exchanges={name: _read_exchange(exchange) for name, exchange in named("exchanges")},
         roles={
             name: {action: _read_fields(right, _VERDICTS) for action, right in role.as_entries()}
             for name, role in named("roles")
@@ -163,10 +165,13 @@ class _Entry:
             raise self.error("must be text" + ("" if isinstance(self.value, dict | list) else "; put it in quotes"))
         return str(self.value)
 
-    def as_names(self) -> list[str]:
+    def as_list(self, example: str) -> Iterator["_Entry"]:
         if not isinstance(self.value, list):
-            raise self.error("must be a list, such as [a, b]")
-        return [self._child(index).as_text() for index in range(len(self.value))]
+            raise self.error(f"must be a list, such as {example}")
+        return map(self._child, range(len(self.value)))
+
+    def as_names(self) -> list[str]:
+        return [entry.as_text() for entry in self.as_list("[a, b]")]
 
     def as_boolean(self) -> bool:
         value = _BOOLEANS.get(self.value.lower()) if isinstance(self.value, Unquoted) else self.value
@@ -216,6 +221,7 @@ _USER: Final[_Schema] = {
     "password_hash": _Entry.as_text,
     "disabled": _Entry.as_boolean,
 }
+_BINDING: Final[_Schema] = {"routing_key": _Entry.as_text, "queue": _Entry.as_text, "exchange": _Entry.as_text}
 _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
 
 
@@ -237,6 +243,25 @@ def _read_queue(entry: _Entry) -> Definition:
     except InvalidOption as error:
         raise entry.error(str(error), at=error.option if error.option in queue else None) from error
     return queue
+
+
+def _read_exchange(entry: _Entry) -> Definition:
+    exchange = _read_fields(entry, {"kind": _Entry.as_text, "alternate": _Entry.as_text, "bindings": _read_bindings})
+    if exchange.get("kind") not in KINDS:
+        raise entry.error(f"kind must be one of {', '.join(KINDS)}", at="kind" if "kind" in exchange else None)
+    return exchange
+
+
+def _read_bindings(entry: _Entry) -> list[Definition]:
+    bindings = []
+    for each in entry.as_list("[{routing_key: a, queue: b}]"):
+        binding = _read_fields(each, _BINDING)
+        if "routing_key" in (each.value or ()) and "routing_key" not in binding:
+            raise each.error("routing_key is blank; put a pattern that begins with # in quotes", at="routing_key")
+        if ("queue" in binding) == ("exchange" in binding):
+            raise each.error("a binding needs exactly one of queue and exchange")
+        bindings.append(binding)
+    return bindings
 
 
 def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:

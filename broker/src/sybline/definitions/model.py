@@ -4,6 +4,8 @@ queues:
   orders: {routing_keys: [orders], max_messages: 100000, max_attempts: 5, dead_letters: true, producers: [shop]}
   prices: {message_ttl_ms: 30000, overflow: drop_oldest}
   orders-dlq: {max_messages: 500000, consumers: [support]}
+exchanges:
+  events: {kind: topic, bindings: [{routing_key: "orders.#", queue: orders}]}
 roles:
   clerk: {GetMessages: {allow: ["orders*"]}}
 users:
@@ -20,14 +22,17 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from sybline import limits
+from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
 from sybline.role_names import own_role
-from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2
 
 Definition = dict[str, Any]
 
-SECTIONS: Final = ("queues", "roles", "users", "settings")
+SECTIONS: Final = ("queues", "exchanges", "roles", "users", "settings")
 SIDES: Final = ("producers", "consumers")  # of an access list
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
 LIMIT_KEYS: Final = tuple(each.key for each in LIMITS)
@@ -39,13 +44,34 @@ class InvalidDefinitions(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Change:
+    """One call that brings a cluster closer to a file."""
+
+    action: str  # such as "limits of queue orders"
+    method: str
+    request: Message = field(repr=False)  # may have a password
+    details: str = ""  # old and new values, or what a deletion destroys
+
+    @property
+    def text(self) -> str:
+        """Return the line of a diff."""
+        return f"{self.action} ({self.details})" if self.details else self.action
+
+    @property
+    def is_deletion(self) -> bool:
+        """Return whether it deletes a queue, an exchange, a user or a role."""
+        return self.method.rpartition(".")[2].startswith("Delete")
+
+
+@dataclass(frozen=True, slots=True)
 class Definitions:
-    """The queues, roles, users and settings of a cluster or a file, by name."""
+    """The queues, exchanges, roles, users and settings of a cluster or a file, by name."""
 
     queues: dict[str, Definition]
     roles: dict[str, Definition]
     users: dict[str, Definition] = field(repr=False)  # with passwords or their hashes
     settings: dict[str, str]
+    exchanges: dict[str, Definition] = field(default_factory=dict)
     # Only of a file:
     sections: frozenset[str] = frozenset()  # the sections that it has; the others are left alone
     # Only of a cluster:
@@ -64,6 +90,24 @@ class Definitions:
         )
         return replace(self, queues=queues, roles=roles, users=users)
 
+    def with_exchanges(
+        self, exchanges: Iterable[exchanges_pb2.Exchange], bindings: Iterable[exchanges_pb2.Binding]
+    ) -> "Definitions":
+        """Return these definitions with exchanges. A binding is left out if one of its ends is not among them."""
+        defined: dict[str, Definition] = {}
+        for each in exchanges:
+            alternate = {"alternate": each.alternate} if each.alternate else {}
+            defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, "bindings": []}
+        for binding in bindings:
+            fields = {
+                "routing_key": binding.routing_key,
+                "queue": binding.queue,
+                "exchange": binding.destination_exchange,
+            }
+            if binding.exchange in defined and (binding.queue in self.queues or fields["exchange"] in defined):
+                defined[binding.exchange]["bindings"].append({key: value for key, value in fields.items() if value})
+        return replace(self, exchanges=defined)
+
     def find_owner(self, queue: str) -> str | None:
         """Return the queue whose dead-letter queue has this name, if there is one."""
         owner = queue.removesuffix(limits.DEAD_LETTER_SUFFIX)
@@ -81,7 +125,8 @@ class Definitions:
                 queues[name] = {key: value for key, value in queue.items() if key not in implied}
             elif not _is_implied(queue, self.queues[owner]):
                 queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
-        return {"queues": queues, "roles": self.roles, "users": self.users, "settings": settings}
+        exchanges = {"exchanges": self.exchanges} if self.exchanges else {}  # release 0.2.0 rejects the section
+        return {"queues": queues, **exchanges, "roles": self.roles, "users": self.users, "settings": settings}
 
 
 def _export_setting(value: str) -> str | int | float | None:

@@ -4,7 +4,8 @@ from sybline.client.listing import Calling, list_all
 from sybline.definitions.changes import ChangePlan, compare
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, define
-from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+from sybline.state_machine.commands import DeclareExchange
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2
 
 
 async def fetch_definitions(call: Calling, *, password_hashes: bool = False) -> Definitions:
@@ -14,7 +15,13 @@ async def fetch_definitions(call: Calling, *, password_hashes: bool = False) -> 
     roles = await list_all(call, "Accounts.ListRoles", accounts.ListRolesRequest(), accounts.ListRolesResponse())
     request = accounts.ListUsersRequest(password_hashes=password_hashes)
     users = await list_all(call, "Accounts.ListUsers", request, accounts.ListUsersResponse())
-    return define(queues.queues, roles.roles, users, await call("ListSettings", admin_pb2.ListSettingsRequest()))
+    defined = define(queues.queues, roles.roles, users, await call("ListSettings", admin_pb2.ListSettingsRequest()))
+    if defined.state_version < DeclareExchange.since:  # It has none, and the member may not know the calls.
+        return defined
+    pb = exchanges_pb2
+    exchanges = await list_all(call, "Exchanges.ListExchanges", pb.ListExchangesRequest(), pb.ListExchangesResponse())
+    bindings = await list_all(call, "Exchanges.ListBindings", pb.ListBindingsRequest(), pb.ListBindingsResponse())
+    return defined.with_exchanges(exchanges.exchanges, bindings.bindings)
 
 
 def check_not_empty(where: str, wanted: Definitions) -> None:

@@ -11,9 +11,8 @@ from starlette.routing import Route
 from sybline.api.errors import CallError, Word, build_text
 from sybline.api.validation import invalid
 from sybline.client.listing import Calling
-from sybline.definitions.changes import Change
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
-from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.planning import check_not_empty, fetch_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
@@ -111,7 +110,7 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
     settings = {"type": "object", "additionalProperties": {"type": ["string", "number", "null"]}}
     definitions = {
         "type": "object",
-        "properties": {"queues": named, "roles": named, "users": named, "settings": settings},
+        "properties": {"queues": named, "exchanges": named, "roles": named, "users": named, "settings": settings},
         "additionalProperties": False,
     }
     lines = {"type": "array", "items": {"type": "string"}}

@@ -5,7 +5,9 @@ A member calls this before it starts with a definitions file, and the operator b
 
 from sybline.api.errors import CallError, build_text
 from sybline.api.validation import (
+    check_binding_key,
     check_dead_letter_target,
+    check_exchange_name,
     check_queue_name,
     check_role_document,
     check_routing_key,
@@ -13,7 +15,7 @@ from sybline.api.validation import (
 )
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
 from sybline.state_machine.commands import Permission
 
 
@@ -33,12 +35,26 @@ def check_rules(where: str, wanted: Definitions) -> None:
         raise InvalidDefinitions(f"{where}: {error}") from error
 
 
+def _check_exchange(name: str, exchange: Definition) -> None:
+    check_exchange_name(name, field="name")
+    if exchange.get("alternate"):
+        check_exchange_name(exchange["alternate"], field="alternate")
+    for binding in exchange.get("bindings", ()):
+        check_binding_key(binding.get("routing_key", ""), field="routing_key")
+        if "queue" in binding:
+            check_queue_name(binding["queue"])
+        else:
+            check_exchange_name(binding["exchange"], field="exchange")
+
+
 def _check(wanted: Definitions) -> None:
     for name, queue in wanted.queues.items():
         check_queue_name(name, dead_letter=bool(queue.get("dead_letters")))
         for key in queue.get("routing_keys") or ():
             check_routing_key(key)
         check_dead_letter_target(queue.get("dead_letter_exchange"), queue.get("dead_letter_routing_key"))
+    for name, exchange in wanted.exchanges.items():
+        _check_exchange(name, exchange)
     for name, rights in wanted.roles.items():
         permissions = [
             Permission(action, tuple(right.get("allow") or ()), tuple(right.get("deny") or ()))

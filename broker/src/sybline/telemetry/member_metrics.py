@@ -20,6 +20,12 @@ class MachineReads(Protocol):
     def session_count(self) -> int:
         """Live sessions."""
 
+    def exchange_count(self) -> int:
+        """Named exchanges."""
+
+    def binding_count(self) -> int:
+        """Bindings, including the routing keys of queues."""
+
     @property
     def deleted_messages(self) -> int:
         """Messages that left with their queues."""
@@ -241,6 +247,8 @@ _RESOURCES: Final = (*(resource.value for resource in Resource), OPEN_FILES)
 _MEMBERS: Final = Family("sybline_members", "gauge", "Cluster members that this member knows, by role.")
 _SESSIONS: Final = Family("sybline_sessions", "gauge", "Active sessions in the cluster.")
 _CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that consumed recently, counted once per queue.")
+_EXCHANGES: Final = Family("sybline_exchanges", "gauge", "Named exchanges in the cluster.")
+_BINDINGS: Final = Family("sybline_bindings", "gauge", "Bindings in the cluster, including the routing keys of queues.")
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
@@ -271,10 +279,12 @@ def _count_members(membership: Membership) -> Iterator[tuple[str, int]]:
 
 
 def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:
-    """Return the metrics on sessions and on messages deleted with their queues, in the text format."""
+    """Return the metrics on sessions, exchanges, and messages deleted with their queues, in the text format."""
     values = (
         (_SESSIONS, machine.session_count()),
         (_CONSUMERS, sum(queue.consumers for queue in queues)),
+        (_EXCHANGES, machine.exchange_count()),
+        (_BINDINGS, machine.binding_count()),
         (_DELETED, machine.deleted_messages),
     )
     return "".join(write_family(family, [("", value)]) for family, value in values)

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.definitions.changes import Change, change_queues
-from sybline.definitions.model import SIDES, Definition, Definitions, InvalidDefinitions
+from sybline.definitions.changes import change_queues
+from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions
 from sybline.queue_options import QueueOptions, check_combination, count_messages
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach

@@ -9,8 +9,8 @@ from typing import Any, Final
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
-from sybline.definitions.changes import Change, ChangePlan
-from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.changes import ChangePlan
+from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest

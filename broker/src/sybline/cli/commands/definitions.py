@@ -1,4 +1,4 @@
-"""`sybline definitions …`: queues, roles, users and settings of a cluster as one YAML file."""
+"""`sybline definitions …`: queues, exchanges, roles, users and settings of a cluster as one YAML file."""
 
 import sys
 from pathlib import Path
@@ -26,7 +26,7 @@ More: docs/administration.md
 def add_to(commands: Any) -> None:
     """Add the `definitions` commands to the parser."""
     actions = add_group(
-        commands, "definitions", "export and apply queues, roles, users and settings as a file", _EXAMPLES
+        commands, "definitions", "export and apply queues, exchanges, roles, users and settings as a file", _EXAMPLES
     )
     export = add_action(actions, _MODULE, "export", "export the definitions of the cluster", outputs=("yaml", "json"))
     export.add_argument(
@@ -41,8 +41,8 @@ def add_to(commands: Any) -> None:
         parser.add_argument(
             "--delete",
             action="store_true",
-            help="delete the queues (with their messages), roles and users that the file does not name, and reset such "
-            "settings; a section that the file leaves out is not touched",
+            help="delete the queues (with their messages), exchanges, bindings, roles and users that the file does not "
+            "name, and reset such settings; a section that the file leaves out is not touched",
         )
         parser.set_defaults(prepare=_read)
         if name == "apply":

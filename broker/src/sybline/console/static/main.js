@@ -4,6 +4,7 @@ import { canAny, clusterName, forget, identify, renew, send } from "./api.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
+import { exchangesPage } from "./exchanges.js";
 import { loginPage } from "./login.js";
 import { membersPage } from "./members.js";
 import { overviewPage } from "./overview.js";
@@ -15,6 +16,7 @@ const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
+  ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ManageCluster"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue"]],
   ["consumers", "Consumers", consumersPage, ["ListAccounts"]],
   ["members", "Members", membersPage, ["ManageCluster"]],

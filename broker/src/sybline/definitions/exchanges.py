@@ -1,0 +1,95 @@
+"""Plans the calls that give a cluster the exchanges and bindings of a file. Pure."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from sybline.definitions.model import Change, Definition, Definitions, InvalidDefinitions
+from sybline.exchange_kinds import kind_to_proto
+from sybline.v1 import exchanges_pb2 as pb
+
+
+class _Binding(NamedTuple):
+    """A binding, with the fields of the requests."""
+
+    exchange: str
+    routing_key: str
+    queue: str
+    destination_exchange: str
+
+    def describe(self, verb: str, preposition: str) -> str:
+        destination = f"queue {self.queue}" if self.queue else f"exchange {self.destination_exchange}"
+        key = f" with the key {self.routing_key}" if self.routing_key else ""
+        return f"{verb} {destination} {preposition} exchange {self.exchange}{key}"
+
+
+def _read_bindings(name: str, exchange: Definition) -> dict[_Binding, None]:
+    return dict.fromkeys(
+        _Binding(name, each.get("routing_key", ""), each.get("queue", ""), each.get("exchange", ""))
+        for each in exchange.get("bindings", ())
+    )
+
+
+def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the changes after which the cluster has the wanted exchanges, but not yet their bindings.
+
+    Raises:
+        InvalidDefinitions: no calls can do that.
+    """
+    for name, exchange in wanted.exchanges.items():
+        has, alternate = current.exchanges.get(name), exchange.get("alternate", "")
+        if has is None:
+            create = pb.CreateExchangeRequest(name=name, kind=kind_to_proto(exchange["kind"]), alternate=alternate)
+            yield Change(f"create exchange {name}", "Exchanges.CreateExchange", create)
+        elif has["kind"] != exchange["kind"]:
+            raise InvalidDefinitions(
+                f"exchange {name}: kind cannot change from {has['kind']}; "
+                "make another exchange, or delete this one first"
+            )
+        elif has.get("alternate", "") != alternate:
+            update = pb.UpdateExchangeRequest(name=name, alternate=alternate)
+            details = f"{has.get('alternate', 'none')} -> {alternate or 'none'}"
+            yield Change(f"alternate of exchange {name}", "Exchanges.UpdateExchange", update, details)
+
+
+def change_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+    """Yield the changes of the bindings of the wanted exchanges. New ones come first, so that no message is missed.
+
+    Programs bind their own queues to shared exchanges, so without `delete` a binding is removed only if the file also
+    names its destination.
+    """
+    obsolete: list[_Binding] = []
+    for name, exchange in wanted.exchanges.items():
+        bound, listed = _read_bindings(name, current.exchanges.get(name, {})), _read_bindings(name, exchange)
+        for binding in (each for each in listed if each not in bound):
+            yield Change(binding.describe("bind", "to"), "Exchanges.Bind", pb.BindRequest(**binding._asdict()))
+        obsolete += (each for each in bound if each not in listed)
+    for binding in obsolete:
+        if delete or binding.queue in wanted.queues or binding.destination_exchange in wanted.exchanges:
+            yield Change(binding.describe("unbind", "from"), "Exchanges.Unbind", pb.UnbindRequest(**binding._asdict()))
+
+
+def delete_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the deletions of the exchanges that the file does not name, if it has their section."""
+    if "exchanges" in wanted.sections:
+        for name in sorted(current.exchanges.keys() - wanted.exchanges.keys()):
+            yield Change(f"delete exchange {name}", "Exchanges.DeleteExchange", pb.DeleteExchangeRequest(name=name))
+
+
+def check_destinations(current: Definitions, wanted: Definitions) -> None:
+    """Reject a binding whose destination the same file would delete, and the binding with it.
+
+    Raises:
+        InvalidDefinitions: the file has such a binding.
+    """
+    for name, exchange in wanted.exchanges.items():
+        for binding in _read_bindings(name, exchange):
+            queue = binding.queue
+            if queue:
+                is_named = queue in wanted.queues or wanted.find_owner(queue) is not None
+                is_kept = is_named or "queues" not in wanted.sections or ("queues", queue) in current.managers
+            else:
+                is_kept = binding.destination_exchange in wanted.exchanges
+            if not is_kept:
+                raise InvalidDefinitions(
+                    f"{binding.describe('bind', 'to')}: the file does not name the destination, so it would be deleted"
+                )
