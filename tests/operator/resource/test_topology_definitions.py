@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from sybline.queue_options import Choice, Duration, Limit, Number
-from sybline.state_machine.actions import ENTITY_ACTIONS
+from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.util.durations import parse_duration_ms
 from sybline_operator.json_object import Json
 from sybline_operator.resource.definitions import read_crds
@@ -41,7 +41,9 @@ def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
 
 def test_a_user_has_the_fields_of_its_spec_and_they_cover_every_action_on_a_name() -> None:
     assert set(USER) == {"cluster", "username", *(field.alias for field in UserSpec.model_fields.values())}
-    assert sorted(action for actions in ACTIONS.values() for action in actions) == sorted(ENTITY_ACTIONS)
+    assert sorted(action for actions in ACTIONS.values() for action in actions) == sorted(
+        (*ENTITY_ACTIONS, *NAMED_ACTIONS)
+    )
 
 
 @pytest.mark.parametrize("kind", [QUEUE_KIND, USER_KIND])

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from sybline.client.url import parse_url
-from sybline.state_machine.actions import Action
+from sybline.state_machine.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.commands import AssignRole, DeleteUser, SetPassword
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S
@@ -36,6 +36,13 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     await world.settle()
     about = world.kube.objects[world.secret_path("app")]["metadata"]
     assert ("team" in about["labels"], about["ownerReferences"], world.secret("app")) == (False, [], values)
+
+
+async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: World) -> None:
+    world.user("app", configure=["shop.tmp.*"])
+    await world.settle()
+    for action in NAMED_ACTIONS:
+        assert [world.machine.permits(USER, action, name) for name in ("shop.tmp.1", "shop.orders")] == [True, False]
 
 
 async def test_a_secret_that_cannot_be_written_never_costs_the_password_in_use(world: World) -> None:
@@ -93,6 +100,7 @@ async def test_drift_is_repaired_but_a_disabled_user_stays_disabled(world: World
     [
         ({"consume": ["shop*"]}, "NotAllowed"),
         ({"manage": ["*"]}, "NotAllowed"),
+        ({"configure": ["*"]}, "NotAllowed"),
         ({"roles": ["CONSUMER"]}, "NotAllowed"),
         ({"username": "billing"}, "NotAllowed"),
         ({"username": "shop.boss"}, "Conflict"),

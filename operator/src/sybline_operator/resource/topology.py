@@ -68,6 +68,7 @@ class UserSpec(Part):
     publish: list[str] = []
     consume: list[str] = []
     manage: list[str] = []
+    configure: list[str] = []
     roles: list[str] = []
     secret_name: str = ""  # Empty means the resource's name.
     password_from: PasswordRef | None = None

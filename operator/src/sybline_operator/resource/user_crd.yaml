@@ -68,7 +68,7 @@ spec:
                   maxLength: 128
                   pattern: '^[!-$&-+\-.0-9;-~]+$'
                 publish: &entities
-                  description: The routing keys to which the user may publish. A trailing * matches a prefix.
+                  description: The routing keys, or EXCHANGE/KEY, to which the user may publish. A trailing * matches a prefix.
                   type: array
                   maxItems: 64
                   x-kubernetes-list-type: set
@@ -79,6 +79,11 @@ spec:
                 manage:
                   <<: *entities
                   description: The queues that the user may peek at, purge and redrive. A trailing * matches a prefix.
+                configure:
+                  <<: *entities
+                  description: >-
+                    The queues and exchanges that the user may create and delete, and the routing keys to which it may
+                    bind them. A key of a named exchange is EXCHANGE/KEY. A trailing * matches a prefix.
                 roles:
                   description: >-
                     Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed

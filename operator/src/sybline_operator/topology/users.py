@@ -20,6 +20,7 @@ ACTIONS: Final = {  # by field of the spec
     "publish": ("SubmitMessage", "SubmitBatchedMessages"),
     "consume": ("GetMessages", "Ack", "BatchAck"),
     "manage": ("PeekQueue", "PurgeQueue", "RedriveQueue"),
+    "configure": ("CreateQueue", "DeleteQueue", "AddRoutingKey", "DeleteRoutingKey"),
 }
 _DISABLED: Final = "DENY"  # The role of a disabled user.
 Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
