@@ -48,6 +48,7 @@ nav:
       - docker.md
       - queues.md
       - publishing.md
+      - routing.md
       - consuming.md
       - dead-letters.md
   - Clients:

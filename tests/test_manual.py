@@ -20,6 +20,8 @@ SEARCH_TERMS: Final = {
     "timeout": "publishing.md",
     "backpressure": "publishing.md",
     "DLQ": "dead-letters.md",
+    "exchange": "routing.md",
+    "wildcard": "routing.md",
     "TTL": "queues.md",
     "quorum": "operations/failover.md",
     "snapshot": "operations/failover.md",
@@ -42,7 +44,7 @@ def test_a_search_term_stands_in_a_heading_of_its_page(term: str, page: str) -> 
     assert re.search(rf"^#+ .*\b{term}s?\b", prose, flags=re.IGNORECASE | re.MULTILINE)
 
 
-@pytest.mark.parametrize("page", ["queues.md", "publishing.md", "consuming.md", "dead-letters.md"])
+@pytest.mark.parametrize("page", ["queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md"])
 def test_the_examples_of_a_page_print_what_their_comments_say(page: str) -> None:
     examples = "".join(re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), flags=re.DOTALL))
     command = [sys.executable, "-W", "error", "-c", PROGRAM.format(examples=textwrap.indent(examples, " " * 8))]

@@ -351,3 +351,25 @@ async def test_a_queue_is_created_with_options_and_shows_what_steers_its_message
         await expect(delivery).to_contain_text("Retry delay5s")
         policy = (await broker.queue_info("jobs")).options.custom_policy()
     assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}
+
+
+async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, client: Client) -> None:
+    await client.create_queue("orders")
+    await log_in(page)
+    await page.get_by_role("link", name="Exchanges").click()
+    await page.get_by_role("button", name="New exchange").click()
+    await page.get_by_label("Kind").select_option("topic")
+    await fill(page, "Create", "events was created.", name="events")
+    await page.get_by_role("link", name="events").click()
+    await expect(page.get_by_role("heading", name="Bindings of events")).to_be_visible()
+    await page.get_by_role("button", name="Bind").click()
+    await fill(page, "Bind", "orders is bound to events.", destination="orders", routing_key="orders.#")
+    await expect(page.get_by_role("row").filter(has_text="orders.#").get_by_role("link")).to_have_text("orders")
+    assert api.log.machine.queues_of("orders.eu", "events") == ("orders",)
+    await page.get_by_role("button", name="Unbind").click()
+    await fill(page, "Unbind", "The binding was removed.")
+    await expect(page.get_by_text("There are no bindings.")).to_be_visible()
+    await page.get_by_role("button", name="Delete").click()
+    await page.get_by_label("Type events").fill("events")
+    await fill(page, "Delete", "events was deleted.")
+    assert api.log.machine.exchange_names() == []

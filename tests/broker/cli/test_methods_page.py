@@ -71,7 +71,7 @@ async def test_each_command_of_the_page_calls_the_methods_beside_it(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("shop.txt").write_text("battery staple")
-    for service in ("Queues", "Accounts", "Admin"):
+    for service in ("Queues", "Exchanges", "Accounts", "Admin"):
         for methods, command, _ in rows(service):
             if not command.startswith("sybline "):
                 continue

@@ -74,12 +74,12 @@ export function queuePage(main, name) {
       actions,
       !isOrdinary && can("RedriveQueue", name) && button("Redrive", act.back, "primary"),
       queue.routing_keys.some((key) => can("SubmitMessage", key)) && button("Publish", act.publish, "primary"),
-      can("CreateQueue") && button("Limits", act.limits),
-      can("CreateQueue") && button("Options", act.options),
-      isOrdinary && can("AddRoutingKey") && can("DeleteRoutingKey") && button("Routing keys", act.keys),
+      can("CreateQueue", name) && button("Limits", act.limits),
+      can("CreateQueue", name) && button("Options", act.options),
+      isOrdinary && can("AddRoutingKey", name) && can("DeleteRoutingKey", name) && button("Routing keys", act.keys),
       can("ManageQueueAccess") && button("Access", act.access),
       can("PurgeQueue", name) && button("Purge", act.purge, "danger"),
-      !origin && can("DeleteQueue") && button("Delete", act.remove, "danger"),
+      !origin && can("DeleteQueue", name) && button("Delete", act.remove, "danger"),
     );
   }
   main.append(

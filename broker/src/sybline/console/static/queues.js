@@ -1,7 +1,7 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue } from "./actions.js";
 import { go, pathOf } from "./address.js";
-import { can, fetchData } from "./api.js";
+import { canAny, fetchData } from "./api.js";
 import { sparkline } from "./chart.js";
 import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
 import { watch } from "./live.js";
@@ -97,7 +97,7 @@ export function queuesPage(main) {
   const body = h("tbody"),
     rest = h("p.none");
   main.append(
-    h("header.head", h("h1", "Queues"), can("CreateQueue") && button("New queue", createQueue, "primary")),
+    h("header.head", h("h1", "Queues"), canAny(["CreateQueue"]) && button("New queue", createQueue, "primary")),
     h(
       "section.tiles",
       { "aria-label": "All queues together" },

@@ -1,0 +1,131 @@
+"""`sybline exchanges …`, and exchanges in `sybline definitions …`."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from sybline.definitions.file import parse_text
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.rules import check_rules
+from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue, DeleteExchange
+from sybline.state_machine.policy import QueuePolicy
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+
+FILE = """
+queues: {audit: {}}
+exchanges:
+  events:
+    kind: topic
+    alternate: rest
+    bindings: [{routing_key: "#", queue: audit}, {routing_key: "eu.*", exchange: rest}]
+  rest: {kind: fanout, bindings: [{queue: audit}]}
+"""
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    path = tmp_path / "cluster.yaml"
+    path.write_text(FILE)
+    return path
+
+
+def declare_queue(api: Api, name: str, policy: QueuePolicy | None = None) -> None:
+    api.log.apply(DeclareQueue(api.admin, name, name, 10, -1, False, policy=policy))
+
+
+@pytest.mark.slow
+async def test_an_exchange_is_managed_by_commands(api: Api, typed: Typed) -> None:
+    declare_queue(api, "q")
+    assert (await typed("exchanges create events --kind topic --alternate rest"))[0] == 0
+    assert await typed("exchanges bind events a.# --queue q") == (
+        0,
+        "queue q is bound to exchange events with the key a.#",
+    )
+    await typed("exchanges bind events --to-exchange events")
+    assert [line.split() for line in (await typed("exchanges show events"))[1].splitlines()] == [
+        ["EXCHANGE", "KIND", "BINDINGS", "ALTERNATE"],
+        ["events", "topic", "2", "rest"],
+        [],
+        ["EXCHANGE", "KEY", "DESTINATION"],
+        ["events", "''", "exchange", "events"],
+        ["events", "a.#", "queue", "q"],
+    ]
+    await typed("exchanges update events --no-alternate")
+    await typed("exchanges unbind events a.# --queue q")
+    listed = json.loads((await typed("exchanges list --output json"))[1])["exchanges"]
+    assert listed == [{"name": "events", "kind": "topic", "alternate": "", "bindings": 1}]
+    assert (await typed("exchanges delete events"))[0] == 2, "it asks first"
+    await typed("exchanges delete events --yes")
+    assert await typed("exchanges list") == (0, "no exchanges")
+
+
+async def test_an_export_restores_exchanges_and_bindings_but_not_those_of_temporary_queues(
+    api: Api, typed: Typed, file: Path
+) -> None:
+    assert (await typed(f"definitions apply {file}"))[0] == 0
+    declare_queue(api, "subscriber", QueuePolicy(auto_delete=True, overflow="skip"))
+    api.log.apply(AddBinding(api.admin, "events", "#", "subscriber"))
+    _, exported = await typed("definitions export --output json")
+    assert json.loads(exported)["exchanges"] == parse_text("file", FILE.encode(), str.encode).exchanges
+    file.write_text(exported)
+    assert await typed(f"definitions diff {file} --delete") == (0, "nothing to change")
+    api.log.apply(DeleteExchange(api.admin, "rest"))
+    assert (await typed(f"definitions apply {file}"))[1].splitlines() == [
+        "create exchange rest",
+        "bind exchange rest to exchange events with the key eu.*",
+        "bind queue audit to exchange rest",
+    ]
+
+
+@pytest.mark.slow
+async def test_bindings_of_queues_that_a_file_omits_stay_without_delete(api: Api, typed: Typed, file: Path) -> None:
+    await typed(f"definitions apply {file}")
+    declare_queue(api, "other")
+    api.log.apply(AddBinding(api.admin, "events", "k", "other"))
+    api.log.apply(DeclareExchange(api.admin, "old", "direct"))
+    file.write_text(FILE.replace('"#"', "new").replace("alternate: rest", ""))
+    assert (await typed(f"definitions apply {file}"))[1].splitlines() == [
+        "alternate of exchange events (rest -> none)",
+        "bind queue audit to exchange events with the key new",
+        "unbind queue audit from exchange events with the key #",
+    ]
+    _, printed = await typed(f"definitions apply {file} --delete --yes")
+    assert printed.splitlines()[:2] == ["unbind queue other from exchange events with the key k", "delete exchange old"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("old", "new", "error"),
+    [
+        ('"#"', '"#.#.#"', "has more than 2 '#' wildcards; nothing was changed"),
+        ("{queue: audit}", "{queue: typo}", "the file does not name the destination"),
+        ("fanout", "direct", "exchange rest: kind cannot change from fanout"),
+    ],
+)
+async def test_a_file_that_cannot_be_applied_changes_nothing(
+    api: Api, typed: Typed, file: Path, *, old: str, new: str, error: str
+) -> None:
+    api.log.apply(DeclareExchange(api.admin, "rest", "fanout"))
+    file.write_text(FILE.replace(old, new))
+    status, printed = await typed(f"definitions apply {file} --delete --yes")
+    assert (status, api.log.machine.exchange_names(), api.log.machine.queue_names()) == (2, ["rest"], [])
+    assert error in printed
+
+
+@pytest.mark.parametrize(
+    ("exchange", "error"),
+    [
+        ("x: {}", "x: kind must be one of direct, fanout, topic"),
+        ("x: {kind: headers}", "kind must be one of"),
+        ("x: {kind: topic, bindings: {queue: q}}", "bindings: must be a list"),
+        ("x: {kind: topic, bindings: [{routing_key: k}]}", "exactly one of queue and exchange"),
+        ("x: {kind: topic, bindings: [{queue: q, key: k}]}", "'key' is unknown"),
+        ("x:\n    kind: topic\n    bindings:\n    - queue: q\n      routing_key: #", "line 6: .* in quotes"),
+        ("a/b: {kind: topic}", "must not contain '/'"),
+    ],
+)
+def test_an_invalid_exchange_in_a_file_is_named(exchange: str, error: str) -> None:
+    with pytest.raises(InvalidDefinitions, match=error):
+        check_rules("file", parse_text("file", f"exchanges:\n  {exchange}\n".encode(), str.encode))

@@ -1,0 +1,195 @@
+"""Exchanges and bindings in the state machine: routes, changes, limits and publishing (R-7, R-8)."""
+
+import sys
+
+import pytest
+
+from sybline import limits
+from sybline.exchange_kinds import ExchangeKind
+from sybline.state_machine.commands import (
+    AddBinding,
+    Bind,
+    ConfigureExchange,
+    DeclareExchange,
+    DeleteExchange,
+    DeleteQueue,
+    RemoveBinding,
+    SetQueueAccess,
+)
+from sybline.state_machine.queues import exchanges
+from sybline.state_machine.queues.exchanges import Binding, Exchanges
+from sybline.state_machine.replies import AnyReply, Done, Enqueued, PartlyEnqueued, Reason, Rejected
+from tests.support.replicas import Replicas, frame, reason_of
+
+
+@pytest.fixture
+def replicas() -> Replicas:
+    """Replicas with the queues a, b and c."""
+    made = Replicas()
+    for name in "abc":
+        made.declare(name, size=2)
+    return made
+
+
+def declare(replicas: Replicas, name: str, kind: ExchangeKind, alternate: str = "") -> AnyReply:
+    return replicas.apply(DeclareExchange(replicas.root, name, kind, alternate))
+
+
+def bind(replicas: Replicas, exchange: str, key: str, destination: str) -> AnyReply:
+    """Bind one of the queues, or else an exchange."""
+    return replicas.apply(AddBinding(replicas.root, exchange, key, destination, destination not in ("a", "b", "c")))
+
+
+def route(replicas: Replicas, exchange: str, key: str) -> str | None:
+    """Return the names of the queues, which a state loaded from a checkpoint must find too."""
+    queues = replicas.machine.queues_of(key, exchange)
+    assert replicas._restored.queues_of(key, exchange) == queues
+    return None if queues is None else "".join(queues)
+
+
+@pytest.mark.parametrize(
+    ("kind", "routes"),
+    [("direct", ["b", "c", "", ""]), ("fanout", ["abc"] * 4), ("topic", ["abc", "ac", "ac", "a"])],
+)
+def test_each_kind_matches_its_way_and_a_queue_is_routed_to_once_in_order_of_creation(
+    replicas: Replicas, kind: ExchangeKind, routes: list[str]
+) -> None:
+    declare(replicas, "x", kind)
+    for key, queue in (("k.*", "c"), ("k.1", "b"), ("#", "a"), ("*.1", "a")):
+        assert bind(replicas, "x", key, queue) == Done()
+    assert [route(replicas, "x", key) for key in ("k.1", "k.*", "k.2", "")] == routes
+    assert route(replicas, "unknown", "k.1") is None
+
+
+def test_a_message_visits_each_exchange_of_a_cycle_once(replicas: Replicas) -> None:
+    declare(replicas, "x", "fanout")
+    declare(replicas, "y", "topic", alternate="x")
+    for binding in (("x", "", "y"), ("y", "k", "x"), ("y", "k", "y"), ("x", "", "b"), ("y", "k", "a")):
+        assert bind(replicas, *binding) == Done()
+    assert (route(replicas, "x", "k"), route(replicas, "y", "other")) == ("ab", "b")
+
+
+def test_a_chain_of_exchanges_may_be_longer_than_the_recursion_limit() -> None:
+    table, length = Exchanges({}), sys.getrecursionlimit() + 1
+    for number in range(length):
+        table.add(str(number), "fanout", alternate=str(number + 1))
+    assert table.route("0", "k") == ()
+
+
+def test_the_alternate_gets_only_what_matches_no_own_binding(replicas: Replicas) -> None:
+    declare(replicas, "x", "direct", alternate="rest")
+    declare(replicas, "empty", "direct")
+    bind(replicas, "x", "k", "a")
+    bind(replicas, "x", "dead-end", "empty")
+    assert route(replicas, "x", "other") == "", "the alternate does not exist yet"
+    declare(replicas, "rest", "fanout")
+    bind(replicas, "rest", "", "b")
+    assert [route(replicas, "x", key) for key in ("k", "other", "dead-end")] == ["a", "b", ""]
+    assert replicas.apply(ConfigureExchange(replicas.root, "x", "")) == Done()
+    assert route(replicas, "x", "other") == ""
+
+
+def test_a_repeated_declaration_succeeds_unless_it_differs(replicas: Replicas) -> None:
+    declare(replicas, "x", "topic", "rest")
+    assert declare(replicas, "x", "topic", "rest") == declare(replicas, "x", "topic") == Done(changed=False)
+    assert declare(replicas, "x", "direct") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("kind", "topic", "direct"))
+    assert declare(replicas, "x", "topic", "y") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("alternate", "rest", "y"))
+
+
+def test_binding_and_unbinding_can_be_repeated_but_need_both_ends(replicas: Replicas) -> None:
+    root = replicas.root
+    declare(replicas, "x", "topic")
+    assert [bind(replicas, "x", "#", queue) for queue in "aab"] == [Done(), Done(changed=False), Done()]
+    assert route(replicas, "x", "k") == "ab"
+    assert [replicas.apply(RemoveBinding(root, "x", "#", "a")) for _ in range(2)] == [Done(), Done(changed=False)]
+    assert route(replicas, "x", "k") == "b"
+    for command in (AddBinding, RemoveBinding):
+        assert replicas.apply(command(root, "y", "k", "a")) == Rejected(Reason.EXCHANGE_NOT_FOUND, "y")
+        assert replicas.apply(command(root, "x", "k", "a", True)) == Rejected(Reason.EXCHANGE_NOT_FOUND, "a")
+        assert replicas.apply(command(root, "x", "k", "x")) == Rejected(Reason.QUEUE_NOT_FOUND, "x")
+
+
+def test_a_recreated_queue_or_exchange_inherits_no_bindings(replicas: Replicas) -> None:
+    for name in "xy":
+        declare(replicas, name, "fanout")
+    for binding in (("x", "", "a"), ("x", "", "y"), ("y", "", "b")):
+        bind(replicas, *binding)
+    assert route(replicas, "x", "") == "ab"
+    replicas.apply(DeleteQueue(replicas.root, "a"))
+    replicas.declare("a")
+    assert route(replicas, "x", "") == "b"
+    assert [replicas.apply(DeleteExchange(replicas.root, "y")) for _ in range(2)] == [Done(), Done(changed=False)]
+    declare(replicas, "y", "fanout")
+    bind(replicas, "y", "", "c")
+    assert (route(replicas, "x", ""), route(replicas, "y", "")) == ("", "c")
+    assert list(replicas.machine.bindings(Binding("", "", "", False))) == [("y", "", "c", False)]
+
+
+def test_only_a_topic_exchange_limits_the_wildcards_of_a_pattern(replicas: Replicas) -> None:
+    declare(replicas, "topic", "topic")
+    declare(replicas, "direct", "direct")
+    longest = "a." * (limits.TOPIC_WORDS_MAX - 1)
+    for pattern, exceeded in (("#.a.#.b.#", ("'#' wildcards", 2)), (longest + "a.*", ("words", 32))):
+        assert bind(replicas, "topic", pattern, "a") == Rejected(Reason.INVALID_PATTERN, pattern, exceeded)
+        assert bind(replicas, "direct", pattern, "a") == Done()
+    for pattern in ("#.a.#", longest + "*", longest + "a.a"):
+        assert bind(replicas, "topic", pattern, "a") == Done()
+
+
+def test_each_count_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"EXCHANGES": 2, "TOPIC_PATTERNS": 1, "QUEUES_PER_KEY": 2, "BINDINGS": 9}.items():
+        monkeypatch.setattr(limits, f"{name}_MAX", value)
+    declare(replicas, "t", "topic")
+    declare(replicas, "f", "fanout")
+    assert declare(replicas, "third", "direct") == Rejected(Reason.LIMIT, "exchanges", (2,))
+    for binding in (("t", "#", "a"), ("t", "#", "b"), ("t", "literal", "a"), ("f", "1", "a"), ("f", "2", "a")):
+        assert bind(replicas, *binding) == Done()
+    assert bind(replicas, "t", "*", "a") == Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (1,))
+    assert bind(replicas, "t", "#", "c") == Rejected(Reason.LIMIT, "bindings of a routing key", (2,))
+    assert bind(replicas, "f", "3", "a") == Rejected(Reason.LIMIT, "bindings of a fanout exchange", (2,))
+    assert bind(replicas, "t", "ninth", "a") == Done()
+    full = Rejected(Reason.LIMIT, "bindings", (9,))
+    assert bind(replicas, "t", "tenth", "a") == replicas.apply(Bind(replicas.root, "a", "tenth")) == full
+
+
+def test_the_route_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exchanges, "_CACHE_COST_MAX", 10 * exchanges._ROUTE_COST)
+    table = Exchanges({})
+    table.add("x", "topic", "")
+    for number in range(95):
+        table.route("x", str(number))
+    assert 0 < len(table._cache) <= 10
+
+
+# --- publishing ---
+def publish(replicas: Replicas, exchange: str, key: str) -> Reason | None:
+    """Publish one message, and return why it was rejected."""
+    reply = replicas.apply(frame(replicas.root, (key, b"body"), exchanges=(exchange,)))
+    if isinstance(reply, Enqueued):
+        return None
+    return reply.keys[0].refused.reason if isinstance(reply, PartlyEnqueued) else reason_of(reply)
+
+
+def test_a_publish_enters_all_queues_of_its_route_or_none(replicas: Replicas) -> None:
+    declare(replicas, "x", "topic")
+    declare(replicas, "y", "fanout")
+    for binding in (("x", "k.*", "a"), ("x", "k.#", "a"), ("x", "k.1", "y"), ("y", "", "b")):
+        bind(replicas, *binding)
+    replicas.publish("b")
+    assert [publish(replicas, "x", "k.1") for _ in range(2)] == [None, Reason.QUEUE_FULL]
+    assert [replicas.stats(name).ready for name in "abc"] == [1, 2, 0]
+
+
+def test_a_publish_that_reaches_no_queue_is_rejected(replicas: Replicas) -> None:
+    declare(replicas, "x", "direct")
+    assert (publish(replicas, "x", "a"), publish(replicas, "y", "a")) == (Reason.UNROUTABLE, Reason.EXCHANGE_NOT_FOUND)
+    assert replicas.stats("a").ready == 0, "the key of the default exchange is another one"
+
+
+def test_an_exchange_does_not_get_around_the_access_list_of_a_queue(replicas: Replicas) -> None:
+    declare(replicas, "x", "fanout")
+    for queue in "ab":
+        bind(replicas, "x", "", queue)
+    replicas.apply(SetQueueAccess(replicas.root, "b", ("ann",), ()))
+    assert publish(replicas, "x", "k") is Reason.FORBIDDEN
+    assert [replicas.stats(name).ready for name in "ab"] == [0, 0]
