@@ -9,11 +9,13 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from sybline import limits
+from sybline.exchange_kinds import KINDS
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Ack,
+    AddBinding,
     AdoptSettings,
     AnnounceConsumers,
     AnyCommand,
@@ -26,11 +28,14 @@ from sybline.state_machine.commands import (
     Checkout,
     ChooseSettings,
     CloseSession,
+    ConfigureExchange,
     ConfigureQueue,
     ConsumerBatch,
     CreateRole,
     CreateUser,
+    DeclareExchange,
     DeclareQueue,
+    DeleteExchange,
     DeleteOwnedQueue,
     DeleteQueue,
     DeleteRole,
@@ -48,6 +53,7 @@ from sybline.state_machine.commands import (
     RaiseVersion,
     Redrive,
     ReleaseUser,
+    RemoveBinding,
     Renew,
     RenewAll,
     RenewPasswordHash,
@@ -101,6 +107,7 @@ class CommandLog:
             (self._administer_queue, 2),
             (self._administer_people, 2),
             (self._manage, 3),
+            (self._route, 4),
             (self._login, 2),
             (self._logout, 2),
             (self._publish_from_outside, 1),
@@ -280,6 +287,27 @@ class CommandLog:
                 ConfigureQueue(caller, queue, rng.choice((4, 50)), rng.choice((-1, 1, 3)), 0),
             )
         )
+
+    def _route(self) -> AnyCommand:
+        """Return a change of exchanges, or a publish to one."""
+        if self._machine.version < DeclareExchange.since:
+            return Tick()
+        rng, caller = self._rng, self._caller()
+        name, other = rng.sample(("x", "y"), 2)
+        if self._machine.exchange(name) is None:
+            return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)))
+        destination = rng.choice((*QUEUES, other))
+        binding = name, rng.choice((*KEYS, "#", "*")), destination, destination == other
+        published = self._publish()
+        assert isinstance(published, Enqueue)
+        commands: tuple[AnyCommand, ...] = (
+            AddBinding(caller, *binding),
+            replace(self._number(published), exchanges=(name,) * len(published.routing_keys)),
+            RemoveBinding(caller, *binding),
+            ConfigureExchange(caller, name, rng.choice(("", other))),
+            DeleteExchange(caller, name),
+        )
+        return rng.choices(commands, (5, 3, 1, 1, 1))[0]
 
     def _administer_people(self) -> AnyCommand:
         rng = self._rng
