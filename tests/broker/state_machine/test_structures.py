@@ -11,8 +11,10 @@ from sybline import limits
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues import moves, ranges
-from sybline.state_machine.queues.moves import DeadLetterInfo, MoveRecords, SortedPairs
+from sybline.state_machine.queues.deaths import DeadLetterInfo
+from sybline.state_machine.queues.moves import MoveRecords
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
+from sybline.state_machine.queues.sorted_pairs import SortedPairs
 
 SEEDS = range(8)
 CONSUMER = b"c" * 16

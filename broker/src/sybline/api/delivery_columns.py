@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.queues.moves import DeadLetterInfo
+from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import streams_pb2 as pb
 

@@ -27,7 +27,7 @@ from sybline.state_machine.commands import (
     PositionRange,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Rejected
+from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason, Rejected
 
 LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
@@ -43,6 +43,7 @@ class ConsumerIdentity(NamedTuple):
     login: Caller  # The client's session, which must stay valid.
     holder: Caller  # The consumer's own session, which holds its leases.
     has_session: bool  # If False, the first lease opens the holder's session.
+    subscription: str = ""  # The name under which the client's next consumer continues this one (T-9).
 
 
 class _Settlement:
@@ -102,7 +103,8 @@ class Consumer:
         self._multiplexer = multiplexer
         self._machine = machine
         self._clock = clock
-        self.queue, self.login, self.holder, self._has_session = identity
+        self.queue, self.login, self.holder, self._has_session, self.subscription = identity
+        self.is_subscribed = False  # The log has confirmed its subscription.
         self._on_change = on_change
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
         self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
@@ -154,8 +156,16 @@ class Consumer:
             self.add_credit(missing, -body_bytes)
 
     def _offer(self) -> None:
-        if self.wants_more():
+        if self.wants_more() and not self._stands_by():
             self._multiplexer.scheduler.offer(self.queue, self)
+
+    def _stands_by(self) -> bool:
+        """Return whether another consumer is the queue's active one, and if so, wait for this one's turn (F-9)."""
+        active = self._machine().active_consumer(self.queue)
+        if active is None or active == self.holder.consumer:
+            return False
+        self._multiplexer.scheduler.stand_by(self.queue, self.holder.consumer, self)
+        return True
 
     def wants_more(self) -> bool:
         """Return whether another Checkout may be proposed now."""
@@ -166,7 +176,7 @@ class Consumer:
 
     def ask(self, share: int, available: int) -> Checkout | None:
         """Reserve credit and return the Checkout; see `Taker`."""
-        if not self.wants_more() or not self.check_access():
+        if not self.wants_more() or not self.check_access() or self._stands_by():
             return None
         if not (self.unacked or self._reserved):
             share = max(share, min(available, self._pace.messages_per_lease))
@@ -196,6 +206,8 @@ class Consumer:
         elif isinstance(outcome, NoLeader | Overloaded):
             self._is_paused = True
             asyncio.get_running_loop().call_later(RETRY_S, self._resume)
+        elif type(outcome) is Rejected and outcome.reason is Reason.FETCH_NOT_ALLOWED:
+            self.drain()  # It has lost its subscription. The client's next consumer subscribes again.
         else:
             self._fail(outcome)
         self._on_change()
@@ -283,6 +295,7 @@ class Consumer:
         """Propose no more Checkouts. Acks and nacks are still accepted."""
         self._is_leasing = False
         self._multiplexer.scheduler.withdraw(self.queue, self)
+        self._multiplexer.scheduler.stand_by(self.queue, self.holder.consumer, None)
 
     def drain(self) -> None:
         """Stop leasing, and have the adapter ask its client to move to a new consumer."""

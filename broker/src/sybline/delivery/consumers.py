@@ -1,4 +1,4 @@
-"""The open consumers of this member. It opens and closes them, and renews all their leases together (T-5, T-7).
+"""The open consumers of this member. It opens and closes them, and renews their leases and subscriptions (T-5, T-9).
 
 Leases are short, so a dead member does not hold messages for long. The ids of this process's consumers share a suffix,
 so one small command renews them all.
@@ -6,6 +6,7 @@ so one small command renews them all.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from sybline import limits
@@ -13,9 +14,19 @@ from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome, forward
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
-from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.commands import Caller, Checkout, CloseSession, OpenSession, Renew, RenewAll
+from sybline.state_machine.commands import (
+    Caller,
+    Checkout,
+    CloseSession,
+    OpenSession,
+    Renew,
+    RenewAll,
+    RenewSubscriptions,
+    Subscribe,
+    Unsubscribe,
+)
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Rejected
 
@@ -35,11 +46,16 @@ class Consumers:
         self._clock = clock
         self._process = multiplexer.scheduler.process
         self._open: dict[bytes, Consumer] = {}
+        self._subscribing: set[bytes] = set()  # Open consumers whose Subscribe has no outcome yet.
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
 
-    async def open(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer | Rejected:
+    async def open(
+        self, login: Caller, queue: str, on_change: Callable[[], None], subscription: str = ""
+    ) -> Consumer | Rejected:
         """Return a new consumer without credit, or why there is none. The adapter must `close` it.
+
+        If the queue tracks its consumers, this one takes over the subscription of the same name, if there is one.
 
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
@@ -51,13 +67,30 @@ class Consumers:
             await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         elif (rejected := await self._open_session(holder, queue)) is not None:
             return rejected
-        identity = ConsumerIdentity(queue, login, holder, has_session)
+        identity = ConsumerIdentity(queue, login, holder, has_session, subscription)
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
         self._open[holder.consumer] = consumer
         self._multiplexer.scheduler.count_consumer(queue, 1)
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+        if self._machine().queue_policy(queue).tracks_consumers:
+            return await self._subscribe(consumer) or consumer
         return consumer
+
+    async def _subscribe(self, consumer: Consumer) -> Rejected | None:
+        """Subscribe a consumer that was just opened, or close it again."""
+        command = Subscribe(consumer.login, consumer.queue, consumer.holder.consumer, consumer.subscription)
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._subscribing.add(command.consumer)
+        try:
+            self._multiplexer.submit(command, partial(resolve, outcome))
+            reply = unwrap(await outcome)
+            consumer.is_subscribed = not isinstance(reply, Rejected)
+        finally:
+            self._subscribing.discard(command.consumer)
+            if not consumer.is_subscribed:  # If it has subscribed after all, the next renewal ends that.
+                self.close(consumer, _leave_to_renewal, is_broken=True)
+        return reply if isinstance(reply, Rejected) else None
 
     async def _open_session(self, holder: Caller, queue: str) -> Rejected | None:
         """Open a consumer's session in advance, as state version 2 requires. No client receives its token."""
@@ -78,7 +111,20 @@ class Consumers:
         """End a consumer and requeue its messages. With `is_broken`, they are treated like expired leases (N-5)."""
         del self._open[consumer.holder.consumer]
         self._multiplexer.scheduler.count_consumer(consumer.queue, -1)
-        consumer.close(on_closed, is_broken=is_broken)
+        if not consumer.is_subscribed:
+            consumer.close(on_closed, is_broken=is_broken)
+            return
+        # The same entry first commits its acks, because the end of the subscription may delete the queue.
+        consumer.close(_leave_to_renewal, is_broken=is_broken)
+        command = Unsubscribe(consumer.queue, consumer.holder.consumer, self._linger_ms(consumer, is_broken=is_broken))
+        self._multiplexer.submit(command, on_closed)
+
+    def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
+        """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
+        policy = self._machine().queue_policy(consumer.queue)
+        may_return = consumer.is_draining or consumer.failure is not None
+        may_return |= is_broken and (policy.exclusive or policy.auto_delete)
+        return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
     def _renew(self) -> None:
         """Renew the leases, and drain the consumers that this member can no longer serve."""
@@ -90,6 +136,25 @@ class Consumers:
             elif not consumer.is_draining:
                 consumer.check_access()
         self._had_leader = has_leader
+        self._renew_leases()
+        self._renew_subscriptions()
+
+    def _renew_subscriptions(self) -> None:
+        """Renew the subscriptions of the consumers that are served, and drain those that lack one."""
+        machine = self._machine()
+        subscribed = machine.subscriptions_of_process(self._process)
+        for holder, (queue, has_gone) in subscribed.items():
+            consumer = self._open.get(holder)
+            if not has_gone and (consumer is None or consumer.is_draining):
+                self._multiplexer.submit(Unsubscribe(queue, holder, limits.SUBSCRIPTION_LINGER_MS), _leave_to_renewal)
+        if subscribed:
+            forward(self._log.begin(RenewSubscriptions(self._process), deadline_s=RENEW_S), _leave_to_renewal)
+        for holder, consumer in self._open.items():
+            is_served = holder in subscribed or holder in self._subscribing or consumer.is_draining
+            if not is_served and machine.queue_policy(consumer.queue).tracks_consumers:
+                consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
+
+    def _renew_leases(self) -> None:
         machine, held = self._machine(), []
         for holder, ranges in machine.leases_of_process(self._process):
             if holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last Checkout.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, Protocol
 
-from sybline.auth.tokens import CONSUMER_BYTES, new_consumer
+from sybline.auth.tokens import new_consumer
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.fair_share import YIELD_S, FairShare
@@ -26,6 +26,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
 )
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import CheckedOut, Reason, Rejected
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
@@ -48,13 +49,14 @@ class Taker(Protocol):
 class _Demand:
     """This member's consumers of one queue."""
 
-    __slots__ = ("claimed", "consumers", "fair_share", "in_flight", "is_yielding", "queue", "takers")
+    __slots__ = ("claimed", "consumers", "fair_share", "in_flight", "is_yielding", "queue", "standby", "takers")
 
     def __init__(self, queue: str, fair_share: FairShare) -> None:
         self.queue = queue
         self.fair_share = fair_share
         self.consumers = 0  # The open consumers, whether or not they wait. Long polls are only takers.
         self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
+        self.standby: dict[bytes, Taker] = {}  # Consumers that wait to become the active one (F-9), by id.
         self.in_flight = 0  # Checkouts without an outcome.
         self.claimed = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
@@ -75,7 +77,7 @@ class LeaseScheduler:
         self._clock = clock
         self._request_flush = request_flush
         self._submit = submit
-        self.process = new_consumer()[: CONSUMER_BYTES // 2]  # Identifies this member process in the log.
+        self.process = new_consumer()[:PROCESS_BYTES]  # Identifies this member process in the log.
         self.consumers = 0  # The open consumers of all queues.
         self._demands: dict[str, _Demand] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
@@ -104,6 +106,13 @@ class LeaseScheduler:
         demand = self._demand_for(queue)
         demand.takers[taker] = None
         self._check(demand, self._machine())
+
+    def stand_by(self, queue: str, consumer: bytes, taker: Taker | None) -> None:
+        """Offer an open consumer again once it is the queue's active one. None ends that."""
+        if taker is not None:
+            self._demands[queue].standby[consumer] = taker
+        elif queue in self._demands:
+            self._demands[queue].standby.pop(consumer, None)
 
     def withdraw(self, queue: str, taker: Taker) -> None:
         """Stop asking the taker. It still gets the outcomes of its Checkouts in flight."""
@@ -147,8 +156,15 @@ class LeaseScheduler:
     def _scan_all(self) -> None:
         machine = self._machine()
         for demand in self._demands.values():
+            if demand.standby:
+                self._activate(demand, machine.active_consumer(demand.queue))
             if demand.takers:
                 self._check(demand, machine)
+
+    def _activate(self, demand: _Demand, active: bytes | None) -> None:
+        for consumer in list(demand.standby) if active is None else (active,):
+            if (taker := demand.standby.pop(consumer, None)) is not None:
+                demand.takers[taker] = None
 
     def _check(self, demand: _Demand, machine: StateMachine) -> None:
         supply = machine.supply(demand.queue)

@@ -14,7 +14,8 @@ from sybline.state_machine.accounts.login import record_use
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, Enqueue, EnqueueBatch, EnqueueFrame, EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues.publishing import action_of, check_key, count_messages
+from sybline.state_machine.queues.parts import count_messages
+from sybline.state_machine.queues.publishing import action_of, check_key
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
@@ -56,8 +57,8 @@ def _plain_count(command: Enqueue) -> int:
         return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
-    has_sizes = type(command) is EnqueueFrame and command.sizes
-    return run.count if is_whole and not run.key_number and not has_sizes else 0
+    has_columns = type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges)
+    return run.count if is_whole and not run.key_number and not has_columns else 0
 
 
 class _Appender:
@@ -102,7 +103,7 @@ class _Appender:
         key, size_bytes = command.routing_keys[0], command.runs[0].size_bytes
         if check_key(self._state, command.caller, key, action_of(command)) is None:
             self._queues = self._state.routing.keys[key]
-            self._room = min([queue.room(size_bytes) for queue in self._queues], default=0)
+            self._room = min([queue.room(size_bytes) if queue.is_plain else 0 for queue in self._queues], default=0)
             self._position, self._size_bytes = self._index * limits.BATCH_MESSAGES_MAX + number, size_bytes
 
     def end_run(self) -> None:
@@ -112,6 +113,12 @@ class _Appender:
                 queue.enter(self._position, self._count, self._size_bytes, self._state.now_ms)
                 queue.counters.published += self._count
         self._kind, self._count, self._room = _NO_RUN, 0, 0
+
+
+def count_published(command: AnyCommand) -> int:
+    """Return how many positions the messages of a log entry have."""
+    commands = command.commands if isinstance(command, EnqueueBatch) else (command,)
+    return sum(run.count for each in commands if isinstance(each, Enqueue) for run in each.runs)
 
 
 def messages_of(command: AnyCommand) -> Enqueue | None:

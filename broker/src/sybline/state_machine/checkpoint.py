@@ -57,6 +57,7 @@ class Root(Stored, frozen=True):
     ownership: bytes = b""
     calendar: bytes = b""
     exchanges: bytes = b""
+    subscribing: tuple[tuple[bytes, int], ...] = ()
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -65,6 +66,7 @@ class Root(Stored, frozen=True):
         "ownership": 3,
         "calendar": 3,
         "exchanges": 3,
+        "subscribing": 3,
     }
 
 
@@ -97,6 +99,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
         ownership=state.ownership.capture(capture),
         calendar=state.calendar.encode(),
         exchanges=state.exchanges.capture(capture),
+        subscribing=tuple(state.subscribing.items()),
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -158,6 +161,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.ownership.load(root.ownership, reader)
     state.calendar = Calendar.decode(root.calendar)
     state.exchanges.load(root.exchanges, reader)
+    state.subscribing = dict(root.subscribing)
     _join_owners(state, owners)
     _compute(state)
     return state
@@ -178,10 +182,12 @@ def _compute(state: State) -> None:
         state.holdings += len(queue.holdings)
         for consumer in queue.holdings:
             state.holders.setdefault(consumer, {})[queue.number] = queue
-        if dead_letters.has_due(queue):
-            state.unparking[queue.number] = queue
+        dead_letters.watch(state, queue)
+        if queue.subscribers is not None:
+            state.subscribed.update(dict.fromkeys(queue.subscribers.by_consumer, queue))
+        for timers in state.timers:
+            timers.arm(queue)
     state.dues.rebuild(state.queues.values())
-    state.delays.rebuild(state.queues.values())
 
 
 def dump(state: State) -> bytes:
@@ -203,4 +209,10 @@ def _dump_later_parts(state: State) -> tuple[object, ...]:
     second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
     if state.version < 3:
         return second
-    return *second, state.ownership.dump(), state.calendar.encode(), state.exchanges.dump()
+    return (
+        *second,
+        state.ownership.dump(),
+        state.calendar.encode(),
+        state.exchanges.dump(),
+        sorted(state.subscribing.items()),
+    )

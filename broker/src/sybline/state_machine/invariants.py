@@ -9,6 +9,7 @@ from sybline import limits
 from sybline.state_machine.queues import dead_letters
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.state import State
 
 
@@ -24,6 +25,7 @@ def check_invariants(state: State) -> None:
     state.exchanges.check_invariants()
     for queue in state.queues.values():
         _check_lists(queue)
+        _check_marks(queue)
         _check_sums(queue)
         _check_leases(state, queue)
         _check_origins(queue)
@@ -37,22 +39,43 @@ def check_invariants(state: State) -> None:
 
 def _check_lists(queue: Queue) -> None:
     """Each list is sorted, and no message is in two of them (L-3, P-6)."""
-    ranges: list[tuple[int, int]] = []
-    for spans in queue.with_history:
+    for spans in queue.range_sets:
         found = _ranges(spans)
         assert found == sorted(found), "ranges are sorted"
         assert sum(stop - start for start, stop in found) == spans.messages
-        ranges += found
-    below = max((stop for _, stop in ranges), default=0)
-    fresh = [(run.key, run.key + run.messages) for run in queue.fresh.iterate()]
-    assert sum(stop - start for start, stop in fresh) == queue.fresh.messages
-    assert len(fresh) == len(queue.fresh)
-    assert not fresh or below <= fresh[0][0], "what has a history comes before what has none"
-    ranges = sorted(ranges) + fresh
+    for level in queue.levels:
+        fresh = [(run.key, run.key + run.messages) for run in level.fresh.iterate()]
+        assert fresh == sorted(fresh), "runs are sorted"
+        assert sum(stop - start for start, stop in fresh) == level.fresh.messages
+        assert len(fresh) == len(level.fresh)
+        assert all(queue.level_of(key) is level for span in level.in_order() for key in (span.key, span.end - 1))
+    if queue.marked is None and (first := queue.fresh.first_key()) is not None:
+        below = max((span.end for spans in queue.range_sets for span in spans), default=0)
+        assert below <= first, "what has a history comes before what has none"
+    ranges = sorted((span.key, span.end) for span in queue.ranges())
+    assert sum(stop - start for start, stop in ranges) == queue.total
     for (_, stop), (start, _) in pairwise(ranges):
         assert stop <= start, "no message is in two places"
     assert not ranges or ranges[-1][1] - 1 <= queue.last_key
     assert sorted(map(_key, queue.parked.spans)) == sorted(parked.span.key for parked in queue.parked)
+
+
+def _check_marks(queue: Queue) -> None:
+    tables = queue.marked
+    if tables is None:
+        return
+    for table in (tables.marks, tables.expiries):
+        assert sum(row[1] for row in table) == table.messages
+        assert all(queue.holds_key(key) for row in table for key in (row[0], row[0] + row[1] - 1)), "marks leave too"
+    assert tables.expiries.earliest_ms() == min((row[2] for row in tables.expiries), default=None)
+    assert tables.schedule.earliest_ms() == min((row[2] for row in tables.schedule), default=None)
+    for span in tables.overdue:
+        assert queue.leased.at(span.key) or queue.parked.spans.at(span.key), "an expired message is not requeued (F-4)"
+    for first, *others in tables.groups.keys.values():
+        assert queue.holds_key(first)
+        assert tables.blocked.at(first) is None, "the first message of a group can be delivered (F-8)"
+        assert all(map(tables.blocked.at, others)), "the others wait for it (F-8)"
+    assert sum(len(keys) - 1 for keys in tables.groups.keys.values()) == tables.blocked.messages
 
 
 def _ranges(spans: RangeSet) -> list[tuple[int, int]]:
@@ -67,9 +90,7 @@ def _key(span: MessageRange) -> int:
 
 def _check_sums(queue: Queue) -> None:
     """Counters and bytes equal what they count (B-3)."""
-    body_bytes = sum(queue.body_bytes(run.key, run.messages, run.size_bytes) for run in queue.fresh.iterate())
-    for spans in queue.with_history:
-        body_bytes += sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in spans)
+    body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes == queue.bytes, "bytes are exact"
     assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(messages for _, messages in queue.with_own_sizes())
     counters = queue.counted
@@ -116,7 +137,7 @@ def _check_family(state: State, queue: Queue) -> None:
         assert queue.config.dead_letter
     assert state.numbers[queue.number] is queue
     assert queue.keys or queue.dead_letter_of, "an ordinary queue has a binding (R-4)"
-    if dead_letters.has_due(queue):
+    if dead_letters.needs_ticks(state, queue):
         assert queue.number in state.unparking, "parked messages move as soon as there is room (D-4)"
 
 
@@ -145,7 +166,12 @@ def _check_computed(state: State) -> None:
     assert len(state.numbers) == len(state.queues)
     assert state.holdings == sum(len(queue.holdings) for queue in state.queues.values())
     assert state.holdings == sum(map(len, state.holders.values()))
-    assert len(state.delays) == sum(len(queue.delayed) for queue in state.queues.values())
+    assert not state.overflowed
+    for timers in state.timers:
+        timers.check_invariants()
+    tracked = [(queue, queue.subscribers) for queue in state.queues.values() if queue.subscribers is not None]
+    assert state.subscribed == {consumer: queue for queue, each in tracked for consumer in each.by_consumer}
+    assert all(each[-PROCESS_BYTES:] in state.subscribing for each in state.subscribed), "subscriptions expire (T-9)"
     for queue in state.queues.values():
         for holding in queue.holdings.values():
             first = state.dues.first(state.numbers)

@@ -14,7 +14,7 @@ from sybline.state_machine.accounts import login, restore
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.queues import acks, dead_letters, exchange_admin, leasing, publishing
+from sybline.state_machine.queues import acks, dead_letters, exchange_admin, leasing, publishing, redrive, subscriptions
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.read import StateReads
 from sybline.state_machine.read_exchanges import ExchangeReads
@@ -49,6 +49,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Renew: login.decide_renew,
     commands.RenewAll: leasing.decide_renew_all,
     commands.AnnounceConsumers: leasing.decide_announce_consumers,
+    commands.Subscribe: subscriptions.decide_subscribe,
+    commands.Unsubscribe: subscriptions.decide_unsubscribe,
+    commands.RenewSubscriptions: subscriptions.decide_renew_subscriptions,
     commands.Ack: acks.decide_ack,
     commands.Nack: acks.decide_nack,
     commands.Discard: acks.decide_discard,
@@ -56,7 +59,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeclareQueue: queues.decide_declare_queue,
     commands.DeleteQueue: queues.decide_delete_queue,
     commands.Purge: queues.decide_purge,
-    commands.Redrive: dead_letters.decide_redrive,
+    commands.Redrive: redrive.decide_redrive,
     commands.Bind: queues.decide_bind,
     commands.Unbind: queues.decide_unbind,
     commands.SetQueueAccess: queues.decide_set_queue_access,
@@ -106,8 +109,7 @@ class StateMachine(StateReads, ExchangeReads):
             Exception: an effect failed. The state can no longer be trusted, so the member must stop.
         """
         state = self._state
-        state.index = meta.index
-        state.now_ms = max(state.now_ms, meta.now_ms)
+        state.begin_entry(meta.index, meta.now_ms)
         # A duplicate tick is harmless. If its reply were cached, an idle cluster would tick forever to expire it.
         is_numbered = meta.origin != 0 and type(command) is not commands.Tick
         if is_numbered:
@@ -115,6 +117,8 @@ class StateMachine(StateReads, ExchangeReads):
             if first is not None:
                 return first
         reply = _execute(state, meta, command)
+        if state.overflowed:
+            dead_letters.move_overflow(state, batches.count_published(command))
         if is_numbered:
             state.requests.remember(meta, reply, state.now_ms)
         return reply

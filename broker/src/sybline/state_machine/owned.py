@@ -26,6 +26,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.ownership import OwnedUser
 from sybline.state_machine.queues import admin as queues
+from sybline.state_machine.queues import deletion
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 
@@ -84,7 +85,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
     def change() -> AnyReply:
         delete()
         if letters is not None and letters.name in state.queues:  # DeleteQueue keeps dead letters
-            queues.delete(state, letters)
+            deletion.delete(state, letters)
         return Done()
 
     return change

@@ -17,9 +17,10 @@ from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
-from sybline.state_machine.queues import dead_letters, leasing, live_bodies, peeking, publishing
+from sybline.state_machine.queues import leasing, live_bodies, peeking, publishing, redrive, subscriptions
+from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.live_bodies import LiveRuns
-from sybline.state_machine.queues.moves import DeadLetterInfo
+from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.queues.queue import Queue, QueueConfig, QueueCounters
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
@@ -41,7 +42,7 @@ class QueueStats(Struct, frozen=True):
     delayed: int
     parked: int
     bytes: int
-    consumers: int  # sessions that fetched here recently
+    consumers: int  # Its subscriptions, or else the sessions that fetched here recently.
     oldest_ms: int | None  # When its oldest message entered, to the second, or None if it is empty.
     counters: QueueCounters
     number: int = 0  # Identifies this incarnation. A recreated queue gets a new number.
@@ -148,9 +149,42 @@ class StateReads:
         can_renew = is_repeated or self._state.version < 2
         if found.fresh.messages > 0 or (can_renew and holding is not None and holding.messages > 0):
             return True
-        if now_ms is None:
-            return found.returned.messages > 0
-        return not all(span.is_withheld_from(consumer, now_ms) for span in found.returned)
+        if subscriptions.is_fetch_unnoted(found, self._state.now_ms if now_ms is None else now_ms):
+            return True
+        if now_ms is None or not found.ready:
+            return found.ready > 0
+        return not all(span.is_withheld_from(consumer, now_ms) for span in found.ready_in_order())
+
+    def check_fetch(self, queue: str) -> Rejected | None:
+        """Return a rejection if the queue exists and serves only consumers with a subscription (F-9, F-11)."""
+        found = self._state.queues.get(queue)
+        return None if found is None else subscriptions.check_fetch(found)
+
+    def active_consumer(self, queue: str) -> bytes | None:
+        """Return the only consumer that may lease now, b"" if none may, or None if there is no such rule (F-9)."""
+        found = self._state.queues.get(queue)
+        return None if found is None or found.subscribers is None else subscriptions.active_consumer(found)
+
+    def queue_policy(self, queue: str) -> QueuePolicy:
+        """Return the policy of a queue, or the default one if the queue is unknown."""
+        found = self._state.queues.get(queue)
+        return DEFAULT_POLICY if found is None else found.policy
+
+    def subscriptions_of_process(self, process: bytes) -> dict[bytes, tuple[str, bool]]:
+        """Return the queue of each subscribed consumer of a member process, and whether the consumer has gone."""
+        return {
+            consumer: (queue.name, queue.subscribers.by_consumer[consumer].ends_ms > 0)
+            for consumer, queue in self._state.subscribed.items()
+            if consumer.endswith(process) and queue.subscribers is not None
+        }
+
+    def body_position(self, queue: str, message_id: int) -> int | None:
+        """Return the position of a message's body. It is the id, except for a copy (D-10); None if that has left."""
+        if message_id < COPY:
+            return message_id
+        found = self._state.queues.get(queue)
+        key = -1 if found is None else found.moves.key_of(message_id)
+        return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
 
     def ready_messages(self, queue: str) -> int | None:
         """Return how many messages could be leased now, or None if the queue is unknown."""
@@ -170,7 +204,7 @@ class StateReads:
         Deliveries are split so that all messages of one have the same metadata.
         """
         found = self._state.queues.get(queue)
-        if found is None or not found.dead_letter_of or not len(found.moves):
+        if found is None or not found.counted.moved_in or not len(found.moves):
             return deliveries, {}
         cut: list[Delivery] = []
         reasons: dict[int, DeadLetterInfo] = {}
@@ -189,7 +223,7 @@ class StateReads:
 
     def moved_before(self, command: Redrive) -> Moved | Rejected:
         """Return what earlier commands with the idempotency key of this one have moved (D-7)."""
-        return dead_letters.moved_before(self._state, command)
+        return redrive.moved_before(self._state, command)
 
     def routing_keys(self) -> tuple[str, ...]:
         """Return all routing keys, sorted."""
@@ -197,8 +231,7 @@ class StateReads:
 
     def queues_of(self, routing_key: str, exchange: str = "") -> tuple[str, ...] | None:
         """Return the queues that a message enters; None for an unknown exchange or key of the default exchange."""
-        state = self._state
-        queues = state.exchanges.route(exchange, routing_key) if exchange else state.routing.keys.get(routing_key)
+        queues = self._state.route(exchange, routing_key)
         return None if queues is None else tuple(queue.name for queue in queues)
 
     def access_list(self, queue: str) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
@@ -244,7 +277,7 @@ class StateReads:
 
         With `holder`, only the messages that this consumer leases are yielded.
         """
-        return peeking.peek(self._state.queues[queue], after, holder)
+        return peeking.peek(self._state.queues[queue], self._state.calendar, after, holder)
 
     def peek_one(self, queue: str, position: int, holder: bytes = b"") -> Iterator[Peeked]:
         """Like `peek`, but yield only the message with this position, if the queue has it."""
@@ -386,23 +419,28 @@ def _stats(queue: Queue) -> QueueStats:
         dead_letters=queue.dead_letters.name if queue.dead_letters is not None else "",
         owner=queue.owner.name if queue.owner is not None else "",
         keys=tuple(sorted(queue.keys)),
-        ready=queue.ready,
+        ready=queue.ready + queue.blocked,
         leased=queue.leased.messages,
         delayed=queue.delayed.messages,
         parked=queue.parked.messages,
         bytes=queue.bytes,
-        consumers=len(queue.holdings),
+        consumers=len(queue.subscribers.line if queue.subscribers and queue.subscribers.line else queue.holdings),
         oldest_ms=_oldest_ms(queue),
         counters=counters.copied(),
         number=queue.number,
         oldest_unacked_ms=queue.leased.earliest_since_ms(),
         last_rejected_ms=queue.last_rejected_ms,
         declared=queue.declared,
+        policy=queue.policy,
+        declared_policy=queue.declared_policy,
+        scheduled=queue.scheduled,
+        blocked=queue.blocked,
     )
 
 
 def _oldest_ms(queue: Queue) -> int | None:
-    firsts = (queue.fresh.first(), *(spans.first() for spans in queue.with_history))
+    """Return when the oldest message entered. A scheduled message enters anew when it is due, and does not count."""
+    firsts = (*(level.fresh.first() for level in queue.levels), *(spans.first() for spans in queue.range_sets))
     return min((first.entered_s * 1000 for first in firsts if first is not None), default=None)
 
 

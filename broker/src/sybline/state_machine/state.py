@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 
+from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
@@ -18,10 +19,11 @@ from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.ownership import Ownership
-from sybline.state_machine.queues.delays import Delays
+from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.queues.exchanges import Exchanges
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
+from sybline.state_machine.queues.timers import QueueTimers
 
 _STALE_DUES: Final = 1024
 _LOSSES_MAX: Final = 1_000  # The most distinct losses between two log lines.
@@ -105,10 +107,11 @@ class State:
     __slots__ = (
         "accounts",
         "calendar",
-        "delays",
         "deleted_messages",
         "dues",
         "exchanges",
+        "expired_units",
+        "first_free_key",
         "holders",
         "holdings",
         "idempotency",
@@ -119,14 +122,19 @@ class State:
         "now_ms",
         "numbers",
         "outside",
+        "overflowed",
         "ownership",
         "producers",
         "queues",
         "requests",
         "retries",
+        "routed_dead_letters",
         "routing",
         "sessions",
         "settings",
+        "subscribed",
+        "subscribing",
+        "timers",
         "unparking",
         "version",
     )
@@ -152,32 +160,61 @@ class State:
         self.deleted_messages = 0  # messages that were deleted together with their queues
         self.internal_errors = 0  # commands that failed while deciding (C-9)
         self.losses = Losses()
+        self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
         self.numbers: dict[int, Queue] = {}
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
         self.holdings = 0
         self.dues = Dues()
-        self.delays = Delays()
+        self.timers = QueueTimers.of(self.numbers)
+        self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
         self.unparking: dict[int, Queue] = {}  # owners whose parked messages a tick may move
+        # Only while an entry is applied:
+        self.first_free_key = 0  # The first key for messages that it moves.
+        self.routed_dead_letters = 0  # The work that it has done, which is limited.
+        self.expired_units = 0
+        self.overflowed: dict[Queue, tuple[int, int]] = {}  # The messages and bytes that it has yet to dead-letter.
+
+    def begin_entry(self, index: int, now_ms: int) -> None:
+        """Prepare for applying a log entry."""
+        self.index = index
+        self.now_ms = max(self.now_ms, now_ms)
+        self.first_free_key = index * limits.BATCH_MESSAGES_MAX
+        self.routed_dead_letters = self.expired_units = 0
+
+    def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
+        """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown."""
+        return self.exchanges.route(exchange, routing_key) if exchange else self.routing.keys.get(routing_key)
 
     @property
     def timer_ms(self) -> int:
         """Return the time that delays, backoff and TTLs use; see `calendar.py`."""
         return self.now_ms + self.calendar.timer_offset_ms
 
-    def add_queue(self, name: str, config: QueueConfig, *, dead_letter_of: str) -> Queue:
+    def add_queue(
+        self, name: str, config: QueueConfig, *, dead_letter_of: str, policy: QueuePolicy = DEFAULT_POLICY
+    ) -> Queue:
         """Create a queue whose name is free."""
-        queue = Queue(self.next_number, name, config, dead_letter_of)
+        queue = Queue(self.next_number, name, config, dead_letter_of, policy)
         self.next_number += 1
         self.queues[name] = self.numbers[queue.number] = queue
         return queue
+
+    def drop_holding(self, queue: Queue, consumer: bytes) -> None:
+        """Remove a holding that is empty, or whose queue is being deleted."""
+        queue.changes()
+        del queue.holdings[consumer]
+        self.holdings -= 1
+        queues = self.holders[consumer]
+        del queues[queue.number]
+        if not queues:
+            del self.holders[consumer]
 
     def remove_queue(self, queue: Queue) -> None:
         """Remove a queue that has no binding and no holding any more."""
         self.deleted_messages += queue.total
         if queue.total:
             self.losses.add(Loss(queue.name, QUEUE_DELETED), queue.total)
-        self.delays.clear(queue)
         self.ownership.release_queue(queue.name)
         del self.queues[queue.name], self.numbers[queue.number]
         self.unparking.pop(queue.number, None)

@@ -9,7 +9,7 @@ from typing import Final
 
 import structlog
 
-from sybline.state_machine.queues.dead_letters import DELIVERY_LIMIT
+from sybline.state_machine.queues.deaths import DELIVERY_LIMIT
 from sybline.state_machine.state import Loss, Losses
 
 LOSS_LOG_S: Final = 5.0

@@ -1,7 +1,6 @@
 """Which bodies the queues need: told by ranges and in slices, it is what the whole state says."""
 
 import random
-from itertools import chain
 from typing import Any
 
 import pytest
@@ -20,13 +19,9 @@ PER_ENTRY = limits.BATCH_MESSAGES_MAX
 def held_by(queue: Queue) -> dict[int, int]:
     """Return the body sizes of all messages of a queue, by position."""
     found: dict[int, int] = {}
-    pieces = chain.from_iterable(queue.with_history)
-    rows = [(run.key, run.messages, run.size_bytes) for run in queue.fresh.iterate()]
-    rows += [(piece.key, piece.count, piece.size_bytes) for piece in pieces]
-    for key, count, size in rows:
-        for key_range in queue.moves.by_key(key, count):
-            for position in range(key_range.position, key_range.position + key_range.messages):
-                found[position] = average_size(size)
+    for span in queue.ranges():
+        for key in range(span.key, span.end):
+            found[queue.moves.body_position(key)] = average_size(span.size_bytes)
     return found
 
 

@@ -43,6 +43,10 @@ class Enqueue(Command, frozen=True, tag=1):
     idempotency_key: str = ""  # Optional (P-8).
     digest: bytes = b""  # SHA-256 over routing keys and bodies, only with an idempotency key
 
+    def destination(self, key_number: int) -> tuple[str, str]:
+        """Return the exchange and the routing key that runs refer to by this number."""
+        return "", self.routing_keys[key_number]
+
 
 class EnqueueFrame(Enqueue, frozen=True, tag=7):
     """Publish a frame of a stream (T-1, T-2). Each routing key is accepted or rejected separately."""
@@ -57,6 +61,9 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     marks: tuple[Marks, ...] = ()
     since = 2
     fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
+
+    def destination(self, key_number: int) -> tuple[str, str]:
+        return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]
 
 
 def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:

@@ -16,7 +16,8 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters, leasing
+from sybline.state_machine.queues import dead_letters, leasing, requeuing
+from sybline.state_machine.queues.deaths import DISCARDED
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply, Done, Reason, Rejected
@@ -57,7 +58,7 @@ class _Classification:
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
-            stop, span = self.queue.returned.part(key, end)
+            stop, span = self.queue.returned_part(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
                 self._miss(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
@@ -85,7 +86,7 @@ class _Classification:
                 queue.end_lease(span)
                 leased(span)
             for span in self.former:
-                queue.returned.remove(span)
+                queue.take(span)
                 former(span)
             if not is_final:
                 state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
@@ -134,19 +135,19 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
 
         The number of withheld messages is bounded, because each poll of that consumer skips all of them.
         """
-        has_place = queue.returned.messages < limits.RETURNED_AVOIDING_MAX
-        if command.others_polling and has_place and not delay_ms(span):
+        has_place = queue.level_of(span.key).returned.messages < limits.RETURNED_AVOIDING_MAX
+        if command.others_polling and has_place and not (delay_ms(span) or queue.policy.retry_delay_ms):
             span.avoid_until_ms = state.now_ms + limits.AVOID_NACKER_MS
         else:
             span.holder = b""
 
     def fail(span: MessageRange) -> None:
         withhold(span)
-        dead_letters.fail(state, queue, span, by_client=True, delay_ms=delay_ms(span))
+        requeuing.fail(state, queue, span, by_client=True, delay_ms=delay_ms(span))
 
     def requeue(span: MessageRange) -> None:
         withhold(span)  # The expired lease was already counted as a failed attempt (L-6).
-        dead_letters.requeue_after(state, queue, span, delay_ms(span))
+        requeuing.requeue_after(state, queue, span, delay_ms(span))
 
     return classified.decision(leased=fail, former=requeue)
 
@@ -162,7 +163,7 @@ def _decide_undelivered(state: State, command: Nack) -> Decision:
         for span in classified.leased:
             classified.queue.end_lease(span)
             span.holder = b""
-            leasing.requeue(classified.queue, span)
+            leasing.requeue(state, classified.queue, span)
         return Done()
 
     return change
@@ -173,15 +174,9 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
     classified = _classify(state, command, Action.BATCH_ACK, Outcome.DISCARDED)
     if isinstance(classified, Rejected):
         return classified
-    queue = classified.queue
 
     def discard(span: MessageRange) -> None:
-        if state.version >= 2:
-            span.last_failed_ms = state.now_ms
-        if queue.dead_letters is None:
-            dead_letters.remove(state, queue, span, dead_letters.DISCARDED)
-        else:
-            dead_letters.dead_letter(state, queue, span, dead_letters.DISCARDED)
+        dead_letters.discard(state, classified.queue, span, DISCARDED)
 
     return classified.decision(leased=discard, former=discard)
 

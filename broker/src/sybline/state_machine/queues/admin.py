@@ -19,7 +19,8 @@ from sybline.state_machine.commands import (
     Unbind,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters, leasing, peeking
+from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, QueuePolicy
+from sybline.state_machine.queues import dead_letters, deletion, peeking, removal, subscriptions
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
@@ -37,7 +38,7 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     config = QueueConfig(command.size, command.retry_limit, command.dead_letter, command.max_bytes)
     existing = state.queues.get(command.name)
     if existing is not None:
-        return _compare(existing, config, command.routing_key)
+        return _decide_redeclaration(state, existing, config, command)
     letters = state.queues.get(command.name + limits.DEAD_LETTER_SUFFIX)
     if command.dead_letter and letters is not None and letters.dead_letter_of != command.name:
         return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
@@ -50,8 +51,32 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     return lambda: _create(state, command, config)
 
 
-def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> AnyReply:
-    """Reply to a repeated declaration (Q-3) with OK, or with the first difference.
+def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
+    """Decide a repeated declaration (Q-3). It counts as a use of a temporary queue (F-10)."""
+    subscribers = queue.subscribers
+    if queue.policy.exclusive and subscribers is not None and subscribers.declared_by != command.caller.user:
+        return Rejected(Reason.QUEUE_LOCKED, queue.name)
+    rejected = _compare(queue, config, command.routing_key) or _compare_policy(queue, command.policy)
+    if rejected is not None or not queue.policy.is_temporary:
+        return rejected or Done(changed=False)
+
+    def change() -> AnyReply:
+        subscriptions.note_use(state, queue)
+        return Done(changed=False)
+
+    return change
+
+
+def _compare_policy(existing: Queue, policy: QueuePolicy | None) -> Rejected | None:
+    if policy is None or policy in (existing.policy, existing.declared_policy):
+        return None
+    pairs = ((field, getattr(existing.policy, field), getattr(policy, field)) for field in policy.__struct_fields__)
+    field, old, new = next(each for each in pairs if each[1] != each[2])
+    return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
+
+
+def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> Rejected | None:
+    """Return the first difference between a queue and its declaration, or None if they match.
 
     Programs declare their queues at every start, so a declaration that matched before an administrator changed the
     limits still matches (Q-9). This compares encodings; `api.declarations` resolves those that mean the same.
@@ -69,15 +94,16 @@ def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> AnyReply
     if routing_key not in existing.keys:
         bound = min(existing.keys, default="")
         return Rejected(Reason.QUEUE_EXISTS, existing.name, ("routingKey", bound, routing_key))
-    return Done(changed=False)
+    return None
 
 
-def _shown(value: int | bool) -> str | int:
+def _shown(value: int | str) -> str | int:
     return str(value).lower() if isinstance(value, bool) else value
 
 
 def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyReply:
-    queue = state.add_queue(command.name, config, dead_letter_of="")
+    queue = state.add_queue(command.name, config, dead_letter_of="", policy=command.policy or DEFAULT_POLICY)
+    subscriptions.track(state, queue, command.caller.user)
     if command.dead_letter:
         letters_config = QueueConfig(config.size, _NO_RETRY_LIMIT, dead_letter=False, max_bytes=config.max_bytes)
         name = command.name + limits.DEAD_LETTER_SUFFIX
@@ -93,7 +119,7 @@ def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyRepl
 
 
 def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) -> Decision:
-    """Decide new limits for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
+    """Decide new options for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
     rejected = authorise_options(state, command.caller, command.queue, command.policy)
     if rejected is not None:
         return rejected
@@ -102,13 +128,24 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     retry_limit = _NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
     config = QueueConfig(command.size, retry_limit, queue.config.dead_letter, command.max_bytes)
-    if config == queue.config:
+    policy = command.policy or queue.policy
+    for field in FIXED_FIELDS:
+        if getattr(policy, field) != getattr(queue.policy, field):
+            return Rejected(Reason.OPTION_FIXED, queue.name, (field,))
+    if (config, policy) == (queue.config, queue.policy):
         return Done(changed=False)
 
     def change() -> AnyReply:
         queue.changes()
-        queue.declared = queue.declared or queue.config
-        queue.config = config
+        if config != queue.config:
+            queue.declared, queue.config = queue.declared or queue.config, config
+        if policy != queue.policy:
+            queue.declared_policy = queue.declared_policy or queue.policy
+            # Consumers that are open already need some time to subscribe.
+            grace_ms = 0 if queue.policy.tracks_consumers else limits.SUBSCRIPTION_MS
+            queue.set_policy(policy)
+            subscriptions.track(state, queue, command.caller.user, grace_ms=grace_ms)
+            dead_letters.watch(state, queue)
         dead_letters.room_made(state, queue)
         return Done()
 
@@ -127,25 +164,10 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
         return Rejected(Reason.DEAD_LETTER_OWNED, queue.name, (queue.owner.name,))
 
     def change() -> AnyReply:
-        letters = queue.dead_letters
-        delete(state, queue)
-        if letters is not None:
-            letters.changes()
-            letters.owner = None
-            if not letters.total:
-                delete(state, letters)
+        deletion.delete_with_empty_dead_letters(state, queue)
         return Done()
 
     return change
-
-
-def delete(state: State, queue: Queue) -> None:
-    """Remove a queue with its bindings and messages."""
-    state.routing.unbind_all(queue)
-    state.exchanges.unbind_queue(queue)
-    for consumer in list(queue.holdings):
-        leasing.drop_holding(state, queue, consumer)
-    state.remove_queue(queue)
 
 
 def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
@@ -165,10 +187,10 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     def change() -> AnyReply:
         removed = queue.total - stay
         if command.include_leased:
-            for piece in list(queue.leased):  # a copy, because pieces leave meanwhile
-                queue.end_lease(piece)
-        _remove_unleased(state, queue)
-        dead_letters.count_removed(state, queue, dead_letters.PURGED, removed)
+            for span in list(queue.leased):  # a copy, because spans leave meanwhile
+                queue.end_lease(span)
+        queue.remove_unleased()
+        removal.count_removed(state, queue, removal.PURGED, removed)
         dead_letters.room_made(state, queue)
         return Moved(removed)
 
@@ -177,22 +199,12 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
 
 def _purge_some(state: State, queue: Queue, positions: Iterable[PositionRange]) -> AnyReply:
     removed = 0
-    for piece in peeking.ready_at(queue, positions):
-        peeking.take(queue, piece)
-        dead_letters.remove(state, queue, piece, dead_letters.PURGED)
+    for span in peeking.waiting_at(queue, positions):
+        queue.take(span)
+        removal.remove(state, queue, span, removal.PURGED)
         removed += 1
     dead_letters.room_made(state, queue)
     return Moved(removed)
-
-
-def _remove_unleased(state: State, queue: Queue) -> None:
-    state.delays.clear(queue)
-    queue.fresh.clear()
-    queue.returned.clear()
-    queue.parked.clear()
-    queue.own_sizes.keep_only(queue.with_own_sizes())
-    queue.bytes = sum(queue.body_bytes(piece.key, piece.count, piece.size_bytes) for piece in queue.leased)
-    queue.moves.keep_only((piece.key, piece.count) for piece in queue.leased)
 
 
 # --- bindings ---

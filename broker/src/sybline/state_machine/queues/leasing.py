@@ -1,6 +1,6 @@
 """Leases: what a Checkout grants and renews, and how leases end without an ack or nack.
 
-Fetching follows L-1, L-2, L-5, O-2 and Z-3, and lease expiry follows L-4, S-4 and S-5. `dead_letters.fail` handles a
+Fetching follows L-1, L-2, L-5, O-2 and Z-3, and lease expiry follows L-4, S-4 and S-5. `requeuing.fail` handles a
 failed attempt.
 """
 
@@ -17,11 +17,12 @@ from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnnounceConsumers, Caller, Checkout, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters
-from sybline.state_machine.queues.queue import Holding, Queue
+from sybline.state_machine.queues import requeuing, subscriptions, ttl
+from sybline.state_machine.queues.holding import Holding
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.runs import Run
-from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Rejected
+from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Rejected, Reply
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
@@ -87,12 +88,12 @@ class _Capacity:
 class _Plan:
     """The ranges that a checkout renews and leases, with numbers of messages. Only the last may be partial."""
 
-    __slots__ = ("fresh", "renewed", "returned")
+    __slots__ = ("fresh", "ready", "renewed")
 
     def __init__(self) -> None:
         self.renewed: list[tuple[MessageRange, int]] = []
-        self.returned: list[tuple[MessageRange, int]] = []
-        self.fresh: list[tuple[Run, int]] = []
+        self.ready: list[tuple[MessageRange, int]] = []
+        self.fresh: list[tuple[Run, int]] = []  # The head of an unmarked queue's `fresh`, which is cheaper to take.
 
 
 def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> Decision:
@@ -106,13 +107,35 @@ def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> D
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
         return forbidden(Action.GET_MESSAGES, queue.name)
+    if queue.subscribers is None and not ttl.has_expired(state, queue):
+        return _decide_leases(state, queue, command)
+    is_subscribed = queue.subscribers is not None and caller.consumer in queue.subscribers.by_consumer
+    if not is_subscribed and (rejected := subscriptions.check_fetch(queue)) is not None:
+        return rejected
+    if subscriptions.active_consumer(queue) not in (None, caller.consumer):
+        return CheckedOut(())
+
+    def change() -> AnyReply:
+        if queue.policy.expires_ms and not is_subscribed:
+            subscriptions.note_fetch(state, queue)
+        ttl.expire_in(state, queue)
+        if ttl.has_expired(state, queue):  # Ticks and further Checkouts remove the rest.
+            return CheckedOut(())
+        decided = _decide_leases(state, queue, command)
+        return decided if isinstance(decided, Reply) else decided()
+
+    return change
+
+
+def _decide_leases(state: State, queue: Queue, command: Checkout) -> Decision:
+    caller = command.caller
     # In version 1, each fetch first redelivered the caller's leases, so one failing message blocked the others.
     is_repeated = command.repeated or state.version < 2
     holding = queue.holdings.get(caller.consumer)
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
     plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
-    if not (plan.renewed or plan.returned or plan.fresh):
+    if not (plan.renewed or plan.ready or plan.fresh):
         return CheckedOut(())
     if holding is None:
         most = limits.CONSUMERS_PER_QUEUE_MAX if state.version >= 3 else _CONSUMERS_BEFORE_V3
@@ -130,7 +153,7 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
-    for span in queue.returned:
+    for span in queue.returned if queue.marked is None else queue.ready_in_order():
         if capacity.is_full:
             break
         if span.is_withheld_from(consumer, now_ms):
@@ -139,8 +162,8 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
             capacity.shrink(span.batch_max - capacity.taken)
             if capacity.is_full:
                 break
-        _put(plan.returned, queue, span, capacity)
-    for run in queue.fresh.iterate():
+        _put(plan.ready, queue, span, capacity)
+    for run in queue.fresh.iterate() if queue.marked is None else ():
         if capacity.is_full:
             break
         fits = _fitting(queue, capacity, run.key, run.messages, run.size_bytes)
@@ -250,10 +273,11 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
     for span, messages in plan.renewed:
         queue.renew(span, messages, _renewed_until(span, lease_ms, state.now_ms))
         spans.append(span)
-    for span, messages in plan.returned:
+    for span, messages in plan.ready:
         span.count = messages
-        queue.returned.remove(span)
-        queue.counters.redelivered += messages
+        queue.take(span)
+        if span.acquired_count:
+            queue.counters.redelivered += messages
         spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     for (key, _, size_bytes, entered_s), messages in plan.fresh:
         span = MessageRange(key, messages, size_bytes, entered_s)
@@ -334,29 +358,18 @@ def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int
                 used += 1
                 queue.end_lease(span)
                 span.holder = b""
-                requeue(queue, span)
+                requeue(state, queue, span)
         if holding.deadlines:
             return used
-        drop_holding(state, queue, consumer)
+        state.drop_holding(queue, consumer)
     return used
 
 
-def requeue(queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:
+def requeue(state: State, queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:
     """Requeue messages without counting a failed attempt."""
     span.deadline_ms, span.since_ms = 0, batch_max
     queue.counters.returned += span.count
-    queue.returned.add(span)
-
-
-def drop_holding(state: State, queue: Queue, consumer: bytes) -> None:
-    """Remove an empty holding."""
-    queue.changes()
-    del queue.holdings[consumer]
-    state.holdings -= 1
-    queues = state.holders[consumer]
-    del queues[queue.number]
-    if not queues:
-        del state.holders[consumer]
+    requeuing.requeue_after(state, queue, span)
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:
@@ -414,9 +427,9 @@ def _fail_unacked(
         span.holder = former
         batch_max = _batch_max(state, queue, together)
         if together == 1:
-            dead_letters.fail(state, queue, span, by_client=False, batch_max=batch_max)
+            requeuing.fail(state, queue, span, by_client=False, batch_max=batch_max)
         else:
-            requeue(queue, span, batch_max=batch_max)
+            requeue(state, queue, span, batch_max=batch_max)
     return used, True
 
 
@@ -432,8 +445,8 @@ def _batch_max(state: State, queue: Queue, unacked: int) -> int:
 
 def _cut(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
     """Shorten the range to what this command may still fail, and return the cost. The rest stays leased."""
-    limit = dead_letters.delivery_limit(state, queue)
-    if queue.dead_letters is None or limit is None or span.delivery_count + 1 < limit:
+    limit = requeuing.delivery_limit(state, queue)
+    if not queue.has_dead_letter_target or limit is None or span.delivery_count + 1 < limit:
         return 1
     span.count = min(span.count, budget)  # Each message is moved separately.
     return span.count
@@ -442,7 +455,7 @@ def _cut(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
 def _reschedule(state: State, queue: Queue, consumer: bytes, holding: Holding) -> None:
     queue.changes()
     if not holding.deadlines:
-        drop_holding(state, queue, consumer)
+        state.drop_holding(queue, consumer)
         return
     holding.due_ms = min(holding.deadlines.values())
     state.dues.add(holding.due_ms, queue, consumer)

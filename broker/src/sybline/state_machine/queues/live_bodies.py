@@ -6,12 +6,12 @@ the work, plus a little for each non-empty queue.
 """
 
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.ranges import RangeSet
+from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.queues.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
@@ -84,21 +84,18 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
     """Add the messages of each list of a queue. The key of a moved message is no position, so its record counts."""
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
-        first = queue.fresh.first_key()
-        if first is not None and first < found.end:
-            found.add(_fresh(queue.fresh, start, found, is_moved))
-        for spans in queue.with_history:
-            if spans.messages:
-                found.add(_span_rows(spans, start, found, is_moved))
+        for fresh, _ in queue.levels:
+            if (first := fresh.first_key()) is not None and first < found.end:
+                found.add(_fresh(fresh, start, found, is_moved))
+        for spans in queue.unfresh_between(start, found.end):
+            found.add(_span_rows(spans, found, is_moved))
     if is_moved is not None:
-        positions = queue.moves.positions_between(start, found.end)
         moves = queue.moves
-        found.add(
-            [
-                (position, 1, _size_at(queue, moves.key_of(position)))
-                for position in islice(positions, found.runs_max + 1)
-            ]
-        )
+        positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
+        found.add([(position, 1, _size_at(queue, moves.key_of(position))) for position in positions])
+        # The size of a copy is not at hand. It only serves an estimate, so the queue's average will do.
+        positions = islice(moves.copied_between(start, found.end), found.runs_max + 1)
+        found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 
 def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
@@ -112,22 +109,14 @@ def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> 
     return rows
 
 
-def _span_rows(spans: RangeSet, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
-    rows = (
-        (span.key, span.count, span.size_bytes)
-        for span in spans.overlapping(start, found.end)
-        if is_moved is None or not is_moved(span.key)
-    )
+def _span_rows(spans: Iterator[MessageRange], found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
+    rows = ((span.key, span.count, span.size_bytes) for span in spans if is_moved is None or not is_moved(span.key))
     return list(islice(rows, found.runs_max + 1))
 
 
 def _size_at(queue: Queue, key: int) -> int:
     """Return the body size of a message of the queue."""
-    for spans in queue.with_history:
-        span = spans.at(key)
-        if span is not None:
-            return span.size_bytes
-    return queue.fresh.size_at(key) or 0
+    return next(queue.ranges(key, key + 1)).size_bytes
 
 
 def _union(rows: list[_Row], start: int, end: int) -> LiveRuns:

@@ -1,36 +1,29 @@
 """Moved messages: one record for each message of a queue that was not published to it (ADR-0004).
 
 The records translate between order keys, which a queue sorts by, and positions, which clients name. The key of a
-message that was not moved is its position, so a queue without moved messages has no records.
+message that was not moved is its position, so a queue without moved messages has no records. A second dead letter of
+one message is a copy: clients name it by its key with the COPY bit, and only its body is found by position (D-10).
 """
 
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
-from sybline.state_machine.versions import Stored
+from sybline.state_machine.queues.deaths import DeadLetterInfo
+from sybline.state_machine.queues.sorted_pairs import SortedPairs
+from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
 CHUNK_RECORDS: Final = 1024
-CHUNK_PAIRS: Final = 1024
+COPY: Final = 1 << 62  # Above every position.
 _FACT_NUMBERS: Final = "H"  # Two bytes per number.
 _SPARE_FACTS: Final = 32  # Unreferenced metadata is compacted only beyond this many entries.
 _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no message has
-
-
-class DeadLetterInfo(Stored, frozen=True):
-    """The dead-letter metadata of a message: where it came from and why (D-2)."""
-
-    queue: str  # the queue it came from
-    reason: str
-    delivery_count: int  # The failed attempts in that queue.
-    first_failed_ms: int  # It is 0 if no attempt failed.
-    last_failed_ms: int
 
 
 class MoveRecord(Struct, frozen=True, gc=False):
@@ -55,6 +48,8 @@ class MovesPage(Stored, frozen=True):
     positions: bytes
     numbers: bytes
     facts: list[DeadLetterInfo]
+    copies: tuple[tuple[int, int], ...] = ()  # The key of each copy, and the position of its body.
+    fields_since: ClassVar = {"copies": 3}
 
 
 _encoder = msgpack.Encoder()
@@ -64,7 +59,7 @@ _decoder = msgpack.Decoder(MovesPage)
 class _MoveChunk(Paged):
     """Up to CHUNK_RECORDS records in key order."""
 
-    __slots__ = ("facts", "keys", "numbers", "positions")
+    __slots__ = ("copies", "facts", "keys", "numbers", "positions")
 
     def __init__(self) -> None:
         super().__init__()
@@ -73,6 +68,7 @@ class _MoveChunk(Paged):
         self.numbers = array(_FACT_NUMBERS)  # index `facts`
         # Consecutive messages with equal metadata share one entry.
         self.facts: list[DeadLetterInfo | None] = [None]
+        self.copies: dict[int, int] = {}  # See `MovesPage`. In `positions`, a copy has its id.
 
     def append(self, key: int, position: int, facts: DeadLetterInfo | None) -> None:
         """Add a record at the end."""
@@ -108,9 +104,11 @@ class _MoveChunk(Paged):
             column_bytes(self.keys),
             column_bytes(self.positions),
             column_bytes(self.numbers),
-            [facts for facts in self.facts if facts is not None],
+            [],
+            tuple(self.copies.items()),
         )
-        return _encoder.encode(page)
+        facts: Any = [trimmed(facts) for facts in self.facts if facts is not None]
+        return _encoder.encode(trimmed(structs.replace(page, facts=facts)))
 
     @classmethod
     def decode(cls, page: bytes) -> "_MoveChunk":
@@ -121,13 +119,14 @@ class _MoveChunk(Paged):
         chunk.positions = column_from(KEYS, stored.positions)
         chunk.numbers = column_from(_FACT_NUMBERS, stored.numbers)
         chunk.facts += stored.facts
+        chunk.copies = dict(stored.copies)
         return chunk
 
 
 class MoveRecords:
     """The moved messages of one queue."""
 
-    __slots__ = ("_chunks", "_firsts", "_keys_by_position", "_owner", "_records")
+    __slots__ = ("_chunks", "_copied", "_firsts", "_keys_by_position", "_owner", "_records")
 
     def __init__(self, owner: Paged) -> None:
         """`owner` is the part whose page references the pages of the records."""
@@ -136,6 +135,7 @@ class MoveRecords:
         self._firsts: list[int] = []  # a key at or below the smallest of each chunk
         self._records = 0
         self._keys_by_position = SortedPairs()
+        self._copied = SortedPairs()  # The number of copies of each body, by position.
 
     def __len__(self) -> int:
         return self._records
@@ -145,7 +145,7 @@ class MoveRecords:
         for chunk in self._chunks:
             yield from chunk.keys
 
-    def add(self, key: int, position: int, facts: DeadLetterInfo | None) -> None:
+    def add(self, key: int, position: int, facts: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
         """Record a message that moves in; `key` is above all others."""
         self._owner.changes()
         if not self._chunks or len(self._chunks[-1].keys) >= CHUNK_RECORDS:
@@ -153,16 +153,33 @@ class MoveRecords:
             self._firsts.append(key)
         chunk = self._chunks[-1]
         chunk.changes()
+        if is_copy:
+            chunk.copies[key] = position
+            self._count_copies(position, 1)
+            position = key | COPY
         chunk.append(key, position, facts)
         self._keys_by_position.add(position, key)
         self._records += 1
+
+    def _count_copies(self, position: int, change: int) -> None:
+        copies = self._copied.get(position) or 0
+        if copies:
+            self._copied.remove(position)
+        if copies + change:
+            self._copied.add(position, copies + change)
 
     def forget(self, key: int, count: int) -> None:
         """Drop the records of messages that leave."""
         if not self._records:
             return
-        for gone in range(key, key + count):
+        for gone in self._keys_between(key, key + count) if count > 1 else (key,):
             self._forget(gone)
+
+    def _keys_between(self, start: int, end: int) -> list[int]:
+        found: list[int] = []
+        for chunk in self._chunks[max(0, bisect_right(self._firsts, start) - 1) : bisect_left(self._firsts, end)]:
+            found += chunk.keys[bisect_left(chunk.keys, start) : bisect_left(chunk.keys, end)]
+        return found
 
     def _forget(self, key: int) -> None:
         number, at = self._find(key)
@@ -173,6 +190,8 @@ class MoveRecords:
         chunk.changes()
         self._keys_by_position.remove(chunk.positions[at])
         chunk.delete(at)
+        if key in chunk.copies:
+            self._count_copies(chunk.copies.pop(key), -1)
         self._records -= 1
         if not chunk.keys:
             del self._chunks[number], self._firsts[number]
@@ -188,6 +207,7 @@ class MoveRecords:
         self._chunks.clear()
         self._firsts.clear()
         self._keys_by_position.clear()
+        self._copied.clear()
         self._records = 0
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
@@ -195,14 +215,14 @@ class MoveRecords:
         if not self._records:
             return
         records = [
-            (key, origin)
+            (key, self.body_position(key), origin)
             for start, count in kept
             for key in range(start, start + count)
             if (origin := self.get(key)) is not None
         ]
         self.clear()
-        for key, origin in records:
-            self.add(key, origin.position, origin.facts)
+        for key, position, origin in records:
+            self.add(key, position, origin.facts, is_copy=origin.position >= COPY)
 
     def get(self, key: int) -> MoveRecord | None:
         """Return the record of a key, or None if the message was published to this queue."""
@@ -240,17 +260,36 @@ class MoveRecords:
         yield from _key_ranges((at, self.position(at)) for at in range(key, key + count))
 
     def position(self, key: int) -> int:
-        """Return the position of the message with this key."""
+        """Return the id of the message with this key, which is its position unless it is a copy."""
         number, at = self._find(key)
         return key if at < 0 else self._chunks[number].positions[at]
 
+    def body_position(self, key: int) -> int:
+        """Return the position of the body of the message with this key."""
+        position = self.position(key)
+        return position if position < COPY else self._chunks[self._find(key)[0]].copies[key]
+
+    def copied_between(self, start: int, end: int) -> Iterator[int]:
+        """Like `positions_between`, for the bodies that copies need."""
+        return self._copied.between(start, end)
+
     def positions_between(self, start: int, end: int) -> Iterator[int]:
         """Yield the positions of moved messages in [start, end), ascending; do not modify it while iterating."""
-        return self._keys_by_position.between(start, end)
+        return self._keys_by_position.between(start, min(end, COPY))
 
     def is_moved(self, key: int) -> bool:
         """Return whether a key is that of a moved message."""
         return self._find(key)[1] >= 0
+
+    def dump(self) -> list[object]:
+        """Return all records as values to compare."""
+        rows: list[object] = []
+        for chunk in self._chunks:
+            for key, position, number in zip(chunk.keys, chunk.positions, chunk.numbers, strict=True):
+                facts = chunk.facts[number]
+                record = {"position": position, "facts": facts and trimmed(facts)}
+                rows.append((key, record, chunk.copies[key]) if key in chunk.copies else (key, record))
+        return rows
 
     def capture(self, capture: Capture) -> bytes:
         """Include all records and return the numbers of their pages."""
@@ -264,93 +303,11 @@ class MoveRecords:
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
             self._records += len(chunk.keys)
+            for position in chunk.copies.values():
+                self._count_copies(position, 1)
         self._keys_by_position = SortedPairs(
             pair for chunk in self._chunks for pair in zip(chunk.positions, chunk.keys, strict=True)
         )
-
-
-class SortedPairs:
-    """Distinct numbers in ascending order, each with a value, 16 bytes a pair. A change moves at most one chunk."""
-
-    __slots__ = ("_firsts", "_numbers", "_values")
-
-    def __init__(self, pairs: Iterable[tuple[int, int]] = ()) -> None:
-        """Take pairs in any order."""
-        self._firsts: list[int] = []
-        self._numbers: list[array[int]] = []
-        self._values: list[array[int]] = []
-        ordered = sorted(pairs)
-        for start in range(0, len(ordered), CHUNK_PAIRS):
-            numbers, values = zip(*ordered[start : start + CHUNK_PAIRS], strict=True)
-            self._insert_chunk(len(self._firsts), array(KEYS, numbers), array(KEYS, values))
-
-    def _insert_chunk(self, at: int, numbers: "array[int]", values: "array[int]") -> None:
-        self._firsts.insert(at, numbers[0])
-        self._numbers.insert(at, numbers)
-        self._values.insert(at, values)
-
-    def add(self, number: int, value: int) -> None:
-        """Add a number that is not here."""
-        if not self._firsts:
-            self._insert_chunk(0, array(KEYS, (number,)), array(KEYS, (value,)))
-            return
-        at = self._chunk(number)
-        numbers, values = self._numbers[at], self._values[at]
-        place = bisect_right(numbers, number)
-        numbers.insert(place, number)
-        values.insert(place, value)
-        self._firsts[at] = numbers[0]
-        if len(numbers) > 2 * CHUNK_PAIRS:
-            self._numbers[at], self._values[at] = numbers[:CHUNK_PAIRS], values[:CHUNK_PAIRS]
-            self._insert_chunk(at + 1, numbers[CHUNK_PAIRS:], values[CHUNK_PAIRS:])
-
-    def remove(self, number: int) -> None:
-        """Remove a number that is here."""
-        at = self._chunk(number)
-        numbers = self._numbers[at]
-        place = bisect_left(numbers, number)
-        del numbers[place], self._values[at][place]
-        if numbers:
-            self._firsts[at] = numbers[0]
-        else:
-            del self._firsts[at], self._numbers[at], self._values[at]
-
-    def clear(self) -> None:
-        """Remove everything."""
-        self._firsts.clear()
-        self._numbers.clear()
-        self._values.clear()
-
-    def get(self, number: int) -> int | None:
-        """Return the value of a number, or None if it is not here."""
-        if not self._firsts:
-            return None
-        at = self._chunk(number)
-        numbers = self._numbers[at]
-        place = bisect_left(numbers, number)
-        if place == len(numbers) or numbers[place] != number:
-            return None
-        return self._values[at][place]
-
-    def first(self) -> int | None:
-        """Return the smallest number."""
-        return self._firsts[0] if self._firsts else None
-
-    def between(self, start: int, end: int) -> Iterator[int]:
-        """Yield the numbers in [start, end), ascending; do not modify it while iterating."""
-        if not self._firsts:
-            return
-        at = self._chunk(start)
-        skip = bisect_left(self._numbers[at], start)
-        while at < len(self._numbers):
-            for number in self._numbers[at][skip:]:
-                if number >= end:
-                    return
-                yield number
-            at, skip = at + 1, 0
-
-    def _chunk(self, number: int) -> int:
-        return max(bisect_right(self._firsts, number) - 1, 0)
 
 
 def _key_ranges(pairs: Iterator[tuple[int, int]]) -> Iterator[KeyRange]:

@@ -1,12 +1,15 @@
-"""Random access to the messages of a queue: peeking in queue order, and taking out selected ready messages."""
+"""Random access to the messages of a queue: peeking in queue order, and finding selected messages."""
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
+from itertools import repeat, starmap
 
 from msgspec import Struct
 
+from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import PositionRange
-from sybline.state_machine.queues.moves import DeadLetterInfo
+from sybline.state_machine.queues.deaths import DeadLetterInfo
+from sybline.state_machine.queues.key_table import END
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 
@@ -14,7 +17,8 @@ READY = "ready"
 LEASED = "leased"
 DELAYED = "delayed"
 PARKED = "parked"
-_END = 1 << 64  # above every key
+SCHEDULED = "scheduled"
+BLOCKED = "blocked"
 
 
 class Peeked(Struct, frozen=True):
@@ -29,18 +33,20 @@ class Peeked(Struct, frozen=True):
     entered_ms: int  # log time, to the second
     facts: DeadLetterInfo | None  # The dead-letter metadata, if any.
     holder: bytes  # The consumer that leases it, or b"".
+    ready_at_ms: int = 0  # The wall time at which a delayed or scheduled message is ready.
+    expires_at_ms: int = 0  # The wall time at which it expires, or 0.
 
 
-def peek(queue: Queue, after: int, holder: bytes = b"") -> Iterator[Peeked]:
+def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> Iterator[Peeked]:
     """Yield the messages with a key above `after`. The queue must not change meanwhile.
 
     With `holder`, only the messages that this consumer leases are yielded.
     """
-    leased = ((span, LEASED) for span in queue.leased.overlapping(after + 1, _END))
-    found = (each for each in leased if each[0].holder == holder) if holder else _merge_all(queue, after, leased)
-    for span, state in found:
+    leased = ((span, LEASED) for span in queue.leased.overlapping(after + 1, END) if span.holder == holder)
+    for span, state in leased if holder else _merge_all(queue, after + 1):
         for key in range(max(span.key, after + 1), span.end):
             moved = queue.moves.get(key)
+            expiry = None if queue.marked is None else queue.marked.expiries.at(key)
             yield Peeked(
                 key,
                 key if moved is None else moved.position,
@@ -51,38 +57,30 @@ def peek(queue: Queue, after: int, holder: bytes = b"") -> Iterator[Peeked]:
                 span.entered_s * 1000,
                 None if moved is None else moved.facts,
                 span.holder if state == LEASED else b"",
+                calendar.timer_to_wall(span.deadline_ms) if state in (DELAYED, SCHEDULED) else 0,
+                0 if expiry is None else calendar.timer_to_wall(expiry[2]),
             )
 
 
-def _merge_all(
-    queue: Queue, after: int, leased: Iterator[tuple[MessageRange, str]]
-) -> Iterator[tuple[MessageRange, str]]:
-    return merge(
-        ((MessageRange(*run), READY) for run in queue.fresh.iterate(after + 1)),
-        ((span, READY) for span in queue.returned.overlapping(after + 1, _END)),
-        leased,
-        ((span, DELAYED) for span in queue.delayed.overlapping(after + 1, _END)),
-        ((span, PARKED) for span in queue.parked.spans.overlapping(after + 1, _END)),
-        key=lambda each: each[0].key,
-    )
+def _merge_all(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
+    lists: list[tuple[Iterator[MessageRange], str]] = [
+        (queue.leased.overlapping(start, END), LEASED),
+        (queue.delayed.overlapping(start, END), DELAYED),
+        (queue.parked.spans.overlapping(start, END), PARKED),
+    ]
+    for fresh, returned in queue.levels:
+        lists += (starmap(MessageRange, fresh.between(start, END)), READY), (returned.overlapping(start, END), READY)
+    if (tables := queue.marked) is not None:
+        lists += (tables.scheduled(start, END), SCHEDULED), (tables.blocked.overlapping(start, END), BLOCKED)
+    return merge(*(zip(spans, repeat(state)) for spans, state in lists), key=lambda each: each[0].key)
 
 
-def ready_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
-    """Yield each of these messages that is ready, as its own range. It may be taken before the next is yielded."""
+def waiting_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
+    """Yield each of these messages that is ready, blocked or scheduled. It may be taken before the next is yielded."""
+    busy = (queue.leased, queue.delayed, queue.parked.spans)
     for position in (each.position + number for each in positions for number in range(each.count)):
         key = queue.moves.key_of(position)
-        span = queue.returned.at(key) if key >= 0 else None
-        if span is not None:
+        span = next(queue.ranges(key, key + 1), None) if key >= 0 else None
+        if span is not None and all(spans.at(key) is None for spans in busy):
             span.key, span.count = key, 1
             yield span
-        elif key >= 0 and queue.fresh.holds(key):
-            run = next(queue.fresh.iterate(key))
-            yield MessageRange(key, 1, run.size_bytes, run.entered_s)
-
-
-def take(queue: Queue, span: MessageRange) -> None:
-    """Remove a ready message from its list. The caller must also call `Queue.leave`."""
-    if queue.returned.at(span.key) is not None:
-        queue.returned.remove(span)
-    else:
-        queue.fresh.remove(span.key, span.count)

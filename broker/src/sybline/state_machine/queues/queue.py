@@ -1,30 +1,25 @@
-"""One queue: its messages by state, its counters, and the transitions between states.
+"""One queue: its settings, its counters and its page. `messages.py` has its messages.
 
-A message is ready, leased, delayed or parked. A ready message is in `fresh` if it was never leased, and otherwise in
-`returned` (requeued). Messages enter `fresh` at its tail and leave at its head, so every message with a history has a
-lower key than every fresh one. The transitions contain no rules and cannot fail.
-
-A queue has its own page. Call `changes` before modifying one of its fields directly.
+Call `changes` before modifying one of its fields directly.
 """
 
 from array import array
-from collections.abc import Iterator
 from typing import ClassVar, TypeAlias
 
 from msgspec import Struct, msgpack, structs
 
 from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, Paged, PageReader
-from sybline.state_machine.queues.moves import MoveRecords
-from sybline.state_machine.queues.parking import Parking, ParkingPages
-from sybline.state_machine.queues.ranges import MessageRange, RangeSet
-from sybline.state_machine.queues.runs import Runs, RunsPages
-from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
+from sybline.state_machine.pages import Capture, PageReader
+from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
+from sybline.state_machine.queues.holding import Holding
+from sybline.state_machine.queues.messages import QueueMessages
+from sybline.state_machine.queues.parking import ParkingPages
+from sybline.state_machine.queues.runs import RunsPages
+from sybline.state_machine.queues.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import column_from
 
-_SECOND_MAX = (1 << 32) - 1
 _PageNumbers: TypeAlias = bytes  # a column
 
 
@@ -65,39 +60,6 @@ def count(counters: dict[str, int], reason: str, messages: int) -> None:
     counters[reason] = counters.get(reason, 0) + messages
 
 
-class Holding:
-    """The messages that one consumer leases in one queue. An empty holding stays until a tick checks it at `due_ms`."""
-
-    __slots__ = ("deadlines", "due_ms", "ends", "messages")
-
-    def __init__(self, due_ms: int) -> None:
-        self.due_ms = due_ms  # at or before the earliest deadline of its ranges
-        self.messages = 0
-        self.deadlines: dict[int, int] = {}  # Maps each range's key to its lease deadline, unordered.
-        # Maps a deadline to its message count. Those messages came in one response, as the next has a later deadline.
-        self.ends: dict[int, int] = {}
-
-    def add(self, span: MessageRange) -> None:
-        """Add a leased range."""
-        self.deadlines[span.key] = span.deadline_ms
-        self.ends[span.deadline_ms] = self.ends.get(span.deadline_ms, 0) + span.count
-        self.messages += span.count
-
-    def remove(self, part: MessageRange, *, is_rest_left: bool) -> None:
-        """Remove messages of one leased range. `is_rest_left` means that later messages of it stay leased."""
-        self.deadlines.pop(part.key, None)  # there is none if the leased range begins before the part
-        if is_rest_left:
-            self.deadlines[part.end] = part.deadline_ms
-        self.ends[part.deadline_ms] -= part.count
-        if not self.ends[part.deadline_ms]:
-            del self.ends[part.deadline_ms]
-        self.messages -= part.count
-
-    def sorted_keys(self) -> list[int]:
-        """Return the keys of its ranges."""
-        return sorted(self.deadlines)
-
-
 class QueuePage(Stored, frozen=True):
     """A queue without its messages, which it references by columns of page numbers."""
 
@@ -120,7 +82,15 @@ class QueuePage(Stored, frozen=True):
     declared: QueueConfig | None = None
     delayed: _PageNumbers = b""
     own_sizes: _PageNumbers = b""
-    fields_since: ClassVar = {"declared": 2, "delayed": 2, "own_sizes": 2}
+    policy: QueuePolicy = DEFAULT_POLICY
+    declared_policy: QueuePolicy | None = None
+    levels: tuple[tuple[RunsPages, _PageNumbers], ...] = ()  # `fresh` and `returned` of the levels above 0.
+    marked: tuple[_PageNumbers, ...] = ()
+    subscribers: SubscribersPage | None = None
+    fields_since: ClassVar = {
+        **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
+        **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers"), 3),
+    }
 
 
 def sorted_names(names: frozenset[str] | None) -> list[str] | None:
@@ -128,38 +98,34 @@ def sorted_names(names: frozenset[str] | None) -> list[str] | None:
     return None if names is None else sorted(names)
 
 
-class Queue(Paged):
+class Queue(QueueMessages):
     """A queue with all its messages."""
 
     __slots__ = (
         "_counters",
         "_pages",
         "announced",
-        "bytes",
         "config",
         "consumers",
         "dead_letter_of",
         "dead_letters",
         "declared",
-        "delayed",
-        "fresh",
-        "holdings",
+        "declared_policy",
+        "is_plain",
         "keys",
-        "last_key",
         "last_rejected_ms",
-        "leased",
-        "moves",
         "name",
         "number",
-        "own_sizes",
         "owner",
-        "parked",
+        "policy",
         "producers",
-        "returned",
+        "subscribers",
     )
 
-    def __init__(self, number: int, name: str, config: QueueConfig, dead_letter_of: str) -> None:
-        super().__init__()
+    def __init__(
+        self, number: int, name: str, config: QueueConfig, dead_letter_of: str, policy: QueuePolicy = DEFAULT_POLICY
+    ) -> None:
+        super().__init__(policy.max_priority, orders_groups=not dead_letter_of)
         self.number = number  # A queue that is recreated with this name gets a new number (Q-6).
         self.name = name
         self.config = config
@@ -170,16 +136,9 @@ class Queue(Paged):
         self.keys: dict[str, None] = {}  # routing keys bound to it
         self.producers: frozenset[str] | None = None  # None means no restriction (A-5)
         self.consumers: frozenset[str] | None = None
-        self.fresh = Runs(self)
-        self.returned = RangeSet(self)
-        self.leased = RangeSet(self)
-        self.delayed = RangeSet(self)  # Nacked with a delay; see `delays.py`.
-        self.parked = Parking(self)
-        self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
-        self.moves = MoveRecords(self)
-        self.holdings: dict[bytes, Holding] = {}
-        self.bytes = 0  # of the bodies of all messages
-        self.last_key = -1  # largest key ever given
+        self.set_policy(policy)
+        self.declared_policy: QueuePolicy | None = None  # The first policy, if it was changed since.
+        self.subscribers: Subscribers | None = None  # They exist once its policy has tracked consumers.
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
         # The consumers and the time of each member process's last `AnnounceConsumers`. It is not checkpointed either.
@@ -198,41 +157,23 @@ class Queue(Paged):
         """Return the counters, for reading them only."""
         return self._counters
 
-    # --- queries ---
-    @property
-    def with_history(self) -> tuple[RangeSet, ...]:
-        """All messages but the fresh ones."""
-        return self.returned, self.leased, self.delayed, self.parked.spans
-
-    def with_own_sizes(self) -> Iterator[tuple[int, int]]:
-        """Yield key and number of all messages that have their sizes in `own_sizes`."""
-        for key, messages, size_bytes, _ in self.fresh.iterate():
-            if size_bytes >= OWN_SIZES:
-                yield key, messages
-        for spans in self.with_history:
-            for span in spans:
-                if span.size_bytes >= OWN_SIZES:
-                    yield span.key, span.count
+    def set_policy(self, policy: QueuePolicy) -> None:
+        """Replace the policy. Its fixed fields must be unchanged."""
+        self.changes()
+        self.policy = policy
+        self.is_plain = policy == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
 
     @property
-    def ready(self) -> int:
-        """Messages that a consumer may be given."""
-        return self.fresh.messages + self.returned.messages
+    def has_dead_letter_target(self) -> bool:
+        return self.dead_letters is not None or self.policy.routes_dead_letters
 
-    @property
-    def total(self) -> int:
-        """Messages in every state (Q-2)."""
-        total = self.fresh.messages
-        for spans in self.with_history:
-            total += spans.messages
-        return total
-
-    def room(self, size_bytes: int, more_messages: int = 0, more_bytes: int = 0) -> int:
-        """Return how many messages of this size fit, after so many more messages and bytes."""
+    # --- room ---
+    def room(self, size_bytes: int) -> int:
+        """Return how many messages of this size fit."""
         config = self.config
-        room = config.size - self.total - more_messages
+        room = config.size - self.total
         if config.max_bytes and size_bytes:
-            room = min(room, (config.max_bytes - self.bytes - more_bytes) // size_bytes)
+            room = min(room, (config.max_bytes - self.bytes) // size_bytes)
         return max(0, room)
 
     def has_room(self, size_bytes: int) -> bool:
@@ -240,83 +181,29 @@ class Queue(Paged):
         config = self.config
         return self.total < config.size and (config.max_bytes == 0 or self.bytes + size_bytes <= config.max_bytes)
 
-    def holds_position(self, position: int) -> bool:
-        """Return whether the message is here in any state (P-6)."""
-        key = self.moves.key_of(position)
-        if key != position:
-            return key >= 0
-        if len(self.moves) == self.total:
-            return False
-        return self.holds_key(key)
-
-    def holds_key(self, key: int) -> bool:
-        """Return whether a message with this key is here in any state."""
-        return self.fresh.holds(key) or any(spans.at(key) is not None for spans in self.with_history)
-
-    def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
-        """Return the bytes of messages of one run, which has this size."""
-        return sum(self.own_sizes.of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
-
-    # --- in ---
-    def enter(
-        self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
-    ) -> None:
-        """Append fresh messages. `own_sizes` has their sizes if `size_bytes` has the OWN_SIZES bit."""
-        self.fresh.append(key, messages, size_bytes, min(now_ms // 1000, _SECOND_MAX))
-        if own_sizes is not None:
-            self.own_sizes.add(key, own_sizes)
-        self.bytes += self.body_bytes(key, messages, size_bytes)
-        self.last_key = key + messages - 1
-
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
         """Count messages of a publish that found no room."""
         count(self.counters.refused, reason, messages)
         self.last_rejected_ms = now_ms
 
-    def next_key(self, index: int) -> int | None:
-        """Return the key for a message that this log entry moves in, or None if the entry has no keys left."""
-        key = max(self.last_key + 1, index * limits.BATCH_MESSAGES_MAX)
-        return key if key < (index + 1) * limits.BATCH_MESSAGES_MAX else None
+    def next_key(self, first: int, messages: int = 1) -> int | None:
+        """Return the first key for messages that move in, or None if the entry whose keys begin at `first` has none."""
+        key = max(self.last_key + 1, first)
+        return key if (key + messages - 1) // limits.BATCH_MESSAGES_MAX == first // limits.BATCH_MESSAGES_MAX else None
 
-    # --- leased ---
-    def lease(self, holding: Holding, span: MessageRange) -> None:
-        """Add a range that is leased from now on."""
-        self.leased.add(span)
-        holding.add(span)
+    # --- when it has work ---
+    def delay_due_ms(self) -> int | None:
+        span = self.delayed.earliest()
+        return None if span is None else span.deadline_ms
 
-    def leased_ranges(self, holding: Holding) -> Iterator[MessageRange]:
-        """Yield the ranges of a holding in key order. A range may be changed once it was yielded."""
-        for key in holding.sorted_keys():
-            span = self.leased.at(key)
-            assert span is not None
-            yield span
+    def schedule_due_ms(self) -> int | None:
+        return None if self.marked is None else self.marked.schedule.earliest_ms()
 
-    def renew(self, span: MessageRange, messages: int, deadline_ms: int) -> None:
-        """Renew the lease of the first messages of a range, and shorten `span` to those messages."""
-        holding = self.holdings[span.holder]
-        if messages < span.count:
-            span.count = messages
-            self.end_lease(span)
-            span.deadline_ms = deadline_ms
-            self.lease(holding, span)
-        else:
-            holding.remove(span, is_rest_left=False)
-            span.deadline_ms = deadline_ms
-            holding.add(span)
-            self.leased.replace(span)
+    def expiry_due_ms(self) -> int | None:
+        return None if self.marked is None else self.marked.expiries.earliest_ms()
 
-    def end_lease(self, part: MessageRange) -> None:
-        """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
-        self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))
-
-    # --- out ---
-    def leave(self, key: int, messages: int, size_bytes: int) -> None:
-        """Remove messages that were taken out of their state."""
-        self.changes()
-        self.bytes -= self.body_bytes(key, messages, size_bytes)
-        if size_bytes >= OWN_SIZES:
-            self.own_sizes.leave(key, messages)
-        self.moves.forget(key, messages)
+    def subscribers_due_ms(self) -> int | None:
+        return None if self.subscribers is None else self.subscribers.next_due_ms()
 
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
@@ -347,6 +234,11 @@ class Queue(Paged):
             declared=self.declared,
             delayed=self.delayed.capture(capture),
             own_sizes=self.own_sizes.capture(capture),
+            policy=self.policy,
+            declared_policy=self.declared_policy,
+            levels=tuple((fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.levels[1:]),
+            marked=() if self.marked is None else self.marked.capture(capture),
+            subscribers=None if self.subscribers is None else self.subscribers.to_page(),
         )
         self._pages = capture.pages()[below:]
         return _encoder.encode(trimmed(page))
@@ -358,28 +250,38 @@ class Queue(Paged):
             self.owner.name if self.owner is not None else "",
             (sorted_names(self.producers), sorted_names(self.consumers)),
             (list(self.fresh.iterate()), list(self.returned), list(self.leased), list(self.parked)),
-            [(key, self.moves.get(key)) for key in self.moves],
+            self.moves.dump(),
             sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             self._counters,
             # Omitted when unused, so that release 0.1.0 dumps the same bytes.
             *(() if self.declared is None else (self.declared,)),
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
+            *(() if self.is_plain and self.declared_policy is None else (self.policy, self.declared_policy)),
+            *((list(fresh.iterate()), list(returned)) for fresh, returned in self.levels[1:]),
+            *(() if self.marked is None else self.marked.dump()),
+            *(() if self.subscribers is None else (self.subscribers.to_page(),)),
         )
 
     @classmethod
     def decode(cls, page: bytes, reader: PageReader) -> tuple["Queue", str]:
         """Return the queue of a page, and the name of its owner if it is a dead-letter queue."""
         saved = _page_decoder.decode(page)
-        queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of)
-        queue.declared = saved.declared
+        queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of, saved.policy)
+        queue.declared, queue.declared_policy = saved.declared, saved.declared_policy
+        queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
         queue.consumers = None if saved.consumers is None else frozenset(saved.consumers)
-        queue.fresh.load_pages(saved.fresh, reader)
-        queue.returned.load_pages(saved.returned, reader)
+        levels = ((saved.fresh, saved.returned), *saved.levels)
+        for level, (fresh, returned) in zip(queue.levels, levels, strict=True):
+            level.fresh.load_pages(fresh, reader)
+            level.returned.load_pages(returned, reader)
         queue.leased.load_pages(saved.leased, reader)
         queue.delayed.load_pages(saved.delayed, reader)
         queue.parked.load_pages(saved.parked, reader)
+        if saved.marked:
+            queue.mark_tables().load_pages(saved.marked, reader)
+            queue.rebuild_groups()
         if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
             queue.own_sizes.load(saved.own_sizes, reader)
             queue.own_sizes.keep_only(queue.with_own_sizes())
@@ -391,8 +293,8 @@ class Queue(Paged):
         queue.last_key = saved.last_key
         queue._counters = saved.counters
         for column in (
-            saved.fresh.pages,
-            saved.returned,
+            *(column for fresh, returned in levels for column in (fresh.pages, returned)),
+            *saved.marked,
             saved.leased,
             saved.delayed,
             saved.own_sizes,

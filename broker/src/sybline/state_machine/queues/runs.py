@@ -196,16 +196,14 @@ class Runs:
         self._head = self._taken = 0
         self.messages = 0
 
-    def iterate(self, start: int = 0) -> Iterator[Run]:
-        """Yield the runs from head to tail that end behind the key `start`; do not modify it while iterating."""
+    def iterate(self) -> Iterator[Run]:
+        """Yield the runs from head to tail; do not modify it while iterating."""
         head, taken = self._head, self._taken
         for chunk in self._chunks:
-            if chunk.keys[-1] + chunk.counts[-1] > start:
-                for at in range(head, len(chunk.keys)):
-                    if chunk.keys[at] + chunk.counts[at] > start:
-                        yield Run(chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at])
-                    taken = 0
-            head = taken = 0
+            for at in range(head, len(chunk.keys)):
+                yield Run(chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at])
+                taken = 0
+            head = 0
 
     def first(self) -> Run | None:
         """Return the run at the head."""
@@ -215,24 +213,19 @@ class Runs:
         """Return the smallest key, or None if there are no messages."""
         return self._chunks[0].keys[self._head] + self._taken if self._chunks else None
 
-    def last_key(self) -> int | None:
-        """Return the largest key, or None if there are no messages."""
-        if not self._chunks:
-            return None
-        chunk = self._chunks[-1]
-        return chunk.keys[-1] + chunk.counts[-1] - 1
-
-    def holds(self, key: int) -> bool:
-        """Return whether a message has this key, by bisection."""
-        at = bisect_right(self._chunks, key, key=lambda chunk: chunk.keys[0]) - 1
-        if at < 0:
-            return False
-        chunk = self._chunks[at]
-        head = self._head if at == 0 else 0
-        run = bisect_right(chunk.keys, key, lo=head) - 1
-        if at == 0 and run == head and key < chunk.keys[run] + self._taken:
-            return False
-        return run >= head and key < chunk.keys[run] + chunk.counts[run]
+    def between(self, start: int, end: int) -> Iterator[Run]:
+        """Yield the runs that overlap [start, end), found by bisection; do not modify it while iterating."""
+        first = max(bisect_right(self._chunks, start, key=lambda chunk: chunk.keys[0]) - 1, 0)
+        for number in range(first, len(self._chunks)):
+            chunk = self._chunks[number]
+            head = self._head if number == 0 else 0
+            for at in range(max(bisect_right(chunk.keys, start, lo=head) - 1, head), len(chunk.keys)):
+                taken = self._taken if number == 0 and at == head else 0
+                key, count = chunk.keys[at] + taken, chunk.counts[at] - taken
+                if key >= end:
+                    return
+                if key + count > start:
+                    yield Run(key, count, chunk.sizes[at], chunk.entered[at])
 
     def columns_between(self, start: int, end: int) -> "Iterator[tuple[array[int], array[int], array[int]]]":
         """Yield keys, counts and sizes of the runs with a key in [start, end), chunk by chunk, as copies."""
@@ -253,12 +246,6 @@ class Runs:
             if stop < len(chunk.keys):
                 return
             at += 1
-
-    def size_at(self, key: int) -> int | None:
-        """Return the body size of the message with this key, by bisection, or None if it is absent."""
-        for _, _, sizes in self.columns_between(key, key + 1):
-            return sizes[0]
-        return None
 
     def __len__(self) -> int:
         """Return the number of runs."""

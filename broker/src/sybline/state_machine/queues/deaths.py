@@ -1,0 +1,57 @@
+"""Why a message became a dead letter, and its history of such deaths (D-2, D-9)."""
+
+from typing import ClassVar, Final
+
+from sybline import limits
+from sybline.state_machine.versions import Stored
+
+DELIVERY_LIMIT: Final = "delivery_limit"
+DISCARDED: Final = "discarded"
+EXPIRED: Final = "expired"
+OVERFLOW: Final = "overflow"
+_BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
+
+
+class Death(Stored, frozen=True):
+    """How often a queue has dead-lettered a message for one reason."""
+
+    queue: str
+    reason: str
+    count: int
+    at_ms: int  # The latest time, in log time.
+
+
+class DeadLetterInfo(Stored, frozen=True):
+    """The dead-letter metadata of a message: where it came from and why (D-2). Write it with `trimmed`."""
+
+    queue: str  # the queue it came from
+    reason: str
+    delivery_count: int  # The failed attempts in that queue.
+    first_failed_ms: int  # It is 0 if no attempt failed.
+    last_failed_ms: int
+    deaths: tuple[Death, ...] = ()  # It is empty for a first death, which the other fields describe.
+    fields_since: ClassVar = {"deaths": 3}
+
+    def history(self) -> tuple[Death, ...]:
+        """Return all deaths, the latest first."""
+        return self.deaths or (Death(self.queue, self.reason, 1, self.last_failed_ms),)
+
+    def closes_cycle(self, target: str) -> bool:
+        """Return whether the message would re-enter a queue that it left, with no consumer's rejection in between.
+
+        A full history without a rejection counts too, because it may have lost the beginning of a longer cycle.
+        """
+        history = self.history()
+        for death in history:
+            if death.reason in _BY_CONSUMER:
+                return False
+            if death.queue == target:
+                return True
+        return len(history) >= limits.DEATHS_MAX
+
+
+def add_death(earlier: tuple[Death, ...], queue: str, reason: str, at_ms: int) -> tuple[Death, ...]:
+    """Return a history with another death at its front."""
+    count = sum(each.count for each in earlier if (each.queue, each.reason) == (queue, reason))
+    others = [each for each in earlier if (each.queue, each.reason) != (queue, reason)]
+    return Death(queue, reason, count + 1, at_ms), *others[: limits.DEATHS_MAX - 1]

@@ -1,0 +1,219 @@
+"""Values for ranges of order keys, stored as columns. This module knows nothing of queues or rules.
+
+A row is (key, count, *values). Rows are appended in key order and removed anywhere. They are never merged, so every
+member has the same rows, however its chunks are cut.
+"""
+
+from array import array
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from heapq import heapify, heappop, heappush, heapreplace
+from typing import Any, Final, TypeAlias
+
+from msgspec import msgpack
+
+from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+
+CHUNK_ROWS: Final = 256  # A timetable scans a chunk for each row that is due, so chunks are small.
+OBJECTS: Final = "O"  # The type code of a column of strings or None. The others are those of `array`.
+END: Final = 1 << 64  # Above every key.
+_STALE_ENTRIES: Final = 64
+Row: TypeAlias = tuple[Any, ...]
+
+
+class _Chunk(Paged):
+    """Neighbouring rows. The first two columns are the keys and the counts."""
+
+    __slots__ = ("armed", "columns", "is_exact")
+
+    def __init__(self, columns: list[Any]) -> None:
+        super().__init__()
+        self.columns = columns
+        self.armed = END  # For a timetable: the time of its heap entry, which is at or before its earliest row.
+        self.is_exact = False  # `armed` is the time of its earliest row.
+
+    def cut_out(self, at: int, key: int, end: int) -> None:
+        """Remove the messages in [key, end) from the row at `at`."""
+        keys, counts = self.columns[:2]
+        first, last = keys[at], keys[at] + counts[at]
+        if first < key and end < last:
+            for column in self.columns:
+                column.insert(at, column[at])
+            counts[at] = key - first
+            keys[at + 1], counts[at + 1] = end, last - end
+        elif first < key:
+            counts[at] = key - first
+        elif end < last:
+            keys[at], counts[at] = end, last - end
+        else:
+            for column in self.columns:
+                del column[at]
+            self.is_exact = False
+
+    def encode(self, capture: Capture) -> bytes:
+        return msgpack.encode([each if isinstance(each, list) else column_bytes(each) for each in self.columns])
+
+
+class KeyTable:
+    """Disjoint rows, sorted by key."""
+
+    __slots__ = ("_chunks", "_codes", "_firsts", "_owner", "messages")
+
+    def __init__(self, owner: Paged, codes: str) -> None:
+        """`owner` is the part whose page references the pages of the rows. `codes` has the type code of each value."""
+        self._owner = owner
+        self._codes = KEYS + NUMBERS + codes
+        self._chunks: list[_Chunk] = []
+        self._firsts: list[int] = []  # For each chunk, a key at or below its rows, and above those of earlier chunks.
+        self.messages = 0
+
+    # --- mutations ---
+    def append(self, *row: Any) -> None:
+        """Add a row whose key is above all others."""
+        self._owner.changes()
+        self.messages += row[1]
+        chunks = self._chunks
+        if chunks and len(chunks[-1].columns[0]) < CHUNK_ROWS:
+            chunks[-1].changes()
+            for column, value in zip(chunks[-1].columns, row, strict=True):
+                column.append(value)
+            return
+        if chunks:  # Free the memory that growing columns allocate in advance.
+            chunks[-1].columns = [column[:] for column in chunks[-1].columns]
+        pairs = zip(self._codes, row, strict=True)
+        self._insert_chunk(len(chunks), [[value] if code == OBJECTS else array(code, [value]) for code, value in pairs])
+
+    def _insert_chunk(self, number: int, columns: list[Any]) -> None:
+        self._chunks.insert(number, _Chunk(columns))
+        self._firsts.insert(number, columns[0][0])
+
+    def remove(self, key: int, end: int) -> None:
+        """Remove the messages in [key, end) that have rows."""
+        while key < end and (place := self._find(key)) is not None:
+            number, at = place
+            chunk = self._chunks[number]
+            keys, counts = chunk.columns[:2]
+            if keys[at] >= end:
+                return
+            start, key = max(key, keys[at]), min(end, keys[at] + counts[at])
+            self._owner.changes()
+            chunk.changes()
+            chunk.cut_out(at, start, key)
+            self.messages -= key - start
+            if not keys:
+                del self._chunks[number], self._firsts[number]
+            elif len(keys) > 2 * CHUNK_ROWS:
+                self._insert_chunk(number + 1, [column[CHUNK_ROWS:] for column in chunk.columns])
+                chunk.columns, chunk.is_exact = [column[:CHUNK_ROWS] for column in chunk.columns], False
+
+    def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
+        """Remove all messages but those of the ascending (key, end) ranges."""
+        rows = [row for key, end in kept for row in self.between(key, end)]
+        self._owner.changes()
+        self._chunks, self._firsts, self.messages = [], [], 0
+        for row in rows:
+            self.append(*row)
+
+    # --- queries ---
+    def _find(self, key: int) -> tuple[int, int] | None:
+        """Return the chunk and the place of the first row that ends above the key."""
+        if not self._chunks:
+            return None
+        number = max(0, bisect_right(self._firsts, key) - 1)
+        keys, counts = self._chunks[number].columns[:2]
+        at = bisect_right(keys, key)
+        if at and key < keys[at - 1] + counts[at - 1]:
+            return number, at - 1
+        if at < len(keys):
+            return number, at
+        return (number + 1, 0) if number + 1 < len(self._chunks) else None
+
+    def between(self, key: int, end: int) -> Iterator[Row]:
+        """Yield the rows, cut to [key, end). Do not modify the table meanwhile."""
+        number, start = self._find(key) or (len(self._chunks), 0)
+        while number < len(self._chunks):
+            keys, counts, *values = self._chunks[number].columns
+            for at in range(start, len(keys)):
+                if keys[at] >= end:
+                    return
+                first = max(key, keys[at])
+                yield first, min(end, keys[at] + counts[at]) - first, *[column[at] for column in values]
+            number, start = number + 1, 0
+
+    def at(self, key: int) -> Row | None:
+        """Return the row of one message, or None if it has none."""
+        return next(self.between(key, key + 1), None) if self._chunks else None
+
+    def __iter__(self) -> Iterator[Row]:
+        return self.between(0, END)
+
+    # --- checkpoints ---
+    def capture(self, capture: Capture) -> bytes:
+        """Include all rows and return the numbers of their pages."""
+        return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
+
+    def load_pages(self, pages: bytes, reader: PageReader) -> None:
+        """Fill this empty table from pages."""
+        for number in column_from(PAGE_NUMBERS, pages):
+            stored = zip(self._codes, msgpack.decode(reader.read(number)), strict=True)
+            columns = [each if code == OBJECTS else column_from(code, each) for code, each in stored]
+            self._insert_chunk(len(self._chunks), columns)
+            reader.adopt(self._chunks[-1], number)
+            self.messages += sum(columns[1])
+
+
+class Timetable(KeyTable):
+    """A table whose first value is a time. Its heap has an entry for each chunk, not for each row."""
+
+    __slots__ = ("_heap",)
+
+    def __init__(self, owner: Paged, codes: str = "") -> None:
+        """`codes` has the type code of each value after the time."""
+        super().__init__(owner, KEYS + codes)
+        self._heap: list[tuple[int, int]] = []  # `armed` and the first key of a chunk, plus stale entries.
+
+    def append(self, *row: Any) -> None:
+        super().append(*row)
+        if row[2] < self._chunks[-1].armed:
+            self._arm(len(self._chunks) - 1, row[2])
+
+    def _insert_chunk(self, number: int, columns: list[Any]) -> None:
+        super()._insert_chunk(number, columns)
+        self._arm(number, min(columns[2]))
+
+    def _arm(self, number: int, time_ms: int) -> None:
+        chunk = self._chunks[number]
+        chunk.armed, chunk.is_exact = time_ms, True
+        heappush(self._heap, (time_ms, self._firsts[number]))
+        if len(self._heap) > 2 * len(self._chunks) + _STALE_ENTRIES:
+            self._heap = [(each.armed, first) for each, first in zip(self._chunks, self._firsts, strict=True)]
+            heapify(self._heap)
+
+    def _earliest_chunk(self) -> _Chunk | None:
+        heap, firsts = self._heap, self._firsts
+        while heap:
+            time_ms, first = heap[0]
+            number = bisect_right(firsts, first) - 1
+            if number < 0 or firsts[number] != first or (chunk := self._chunks[number]).armed != time_ms:
+                heappop(heap)
+            elif chunk.is_exact:
+                return chunk
+            else:
+                chunk.armed, chunk.is_exact = min(chunk.columns[2]), True
+                heapreplace(heap, (chunk.armed, first))
+        return None
+
+    def earliest_ms(self) -> int | None:
+        """Return the earliest time, or None if the table is empty."""
+        chunk = self._earliest_chunk()
+        return None if chunk is None else chunk.armed
+
+    def first_due(self, now_ms: int) -> Row | None:
+        """Return the first row by (time, key), unless its time is after `now_ms`."""
+        chunk = self._earliest_chunk()
+        if chunk is None or chunk.armed > now_ms:
+            return None
+        at = chunk.columns[2].index(chunk.armed)
+        return tuple([column[at] for column in chunk.columns])

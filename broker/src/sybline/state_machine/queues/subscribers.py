@@ -1,0 +1,77 @@
+"""The subscriptions of a queue that tracks its consumers, and when an unused temporary queue is deleted (T-9)."""
+
+from typing import Final
+
+from sybline.state_machine.versions import Stored
+
+PROCESS_BYTES: Final = 8  # A consumer's id ends with this many bytes that identify its member process.
+
+
+class Subscription(Stored, frozen=True):
+    """One consumer's place in line."""
+
+    user: str
+    name: str
+    consumer: bytes
+    ends_ms: int = 0  # Once its consumer has gone, the log time until which another may take it over.
+
+    @property
+    def identity(self) -> tuple[str, str] | bytes:
+        """Return what stays the same when another consumer takes it over."""
+        return (self.user, self.name) if self.name else self.consumer
+
+
+class SubscribersPage(Stored, frozen=True):
+    """`Subscribers` as it is stored."""
+
+    declared_by: str
+    idle_until_ms: int
+    subscriptions: list[Subscription]
+
+
+class Subscribers:
+    """The subscriptions of one queue, the oldest first. Call `Queue.changes` before modifying them."""
+
+    __slots__ = ("_ending", "by_consumer", "declared_by", "idle_until_ms", "line")
+
+    def __init__(self, declared_by: str) -> None:
+        self.declared_by = declared_by  # The user who may consume from an exclusive queue.
+        self.idle_until_ms = 0  # Without subscriptions, the queue is deleted at this log time. 0 means never.
+        self.line: dict[tuple[str, str] | bytes, Subscription] = {}
+        self.by_consumer: dict[bytes, Subscription] = {}
+        self._ending: dict[bytes, int] = {}
+
+    def put(self, subscription: Subscription) -> Subscription | None:
+        """Append a subscription, or replace the one with its identity and return that."""
+        former = self.line.get(subscription.identity)
+        if former is not None:
+            del self.by_consumer[former.consumer]
+            self._ending.pop(former.consumer, None)
+        self.line[subscription.identity] = self.by_consumer[subscription.consumer] = subscription
+        if subscription.ends_ms:
+            self._ending[subscription.consumer] = subscription.ends_ms
+        return former
+
+    def remove(self, consumer: bytes) -> None:
+        """Remove a consumer's subscription."""
+        del self.line[self.by_consumer.pop(consumer).identity]
+        self._ending.pop(consumer, None)
+
+    def ended(self, now_ms: int) -> list[bytes]:
+        """Return the consumers whose subscriptions were not taken over in time, sorted."""
+        return sorted(consumer for consumer, ends_ms in self._ending.items() if ends_ms <= now_ms)
+
+    def next_due_ms(self) -> int | None:
+        """Return the log time at which a subscription ends or the queue is deleted."""
+        return min(self._ending.values(), default=None) if self.line else self.idle_until_ms or None
+
+    def to_page(self) -> SubscribersPage:
+        return SubscribersPage(self.declared_by, self.idle_until_ms, list(self.line.values()))
+
+    @classmethod
+    def from_page(cls, page: SubscribersPage) -> "Subscribers":
+        subscribers = cls(page.declared_by)
+        subscribers.idle_until_ms = page.idle_until_ms
+        for subscription in page.subscriptions:
+            subscribers.put(subscription)
+        return subscribers

@@ -1,0 +1,192 @@
+"""Subscriptions, the single active consumer, and the end of temporary queues (T-9, F-9 to F-11).
+
+A subscription is a lease of its member process, which renews all of its own in one command. Only queues whose policy
+tracks consumers have subscriptions, so the idle consumers of other queues cost the log nothing.
+"""
+
+from typing import Final
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.state_machine.access import authorise, forbidden, may_consume
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import RenewSubscriptions, Subscribe, Unsubscribe
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import deletion
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES, Subscribers, Subscription
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.state import State
+
+ENDED_PER_TICK_MAX: Final = 200  # Each may delete a queue.
+_UNNOTED_SHARE: Final = 4  # Empty fetches write to the log at most this often per `expires_ms`.
+
+
+def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
+    """Decide a new subscription, or the takeover of the one with the same user and name."""
+    caller = command.caller
+    rejected = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
+    if rejected is not None:
+        return rejected
+    queue = state.queues.get(command.queue)
+    if queue is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    if not may_consume(state, queue, caller.user):
+        return forbidden(Action.GET_MESSAGES, queue.name)
+    subscribers = queue.subscribers
+    if subscribers is None or command.consumer in state.subscribed:
+        return Done(changed=False)
+    subscription = Subscription(caller.user, command.name, command.consumer)
+    if subscription.identity not in subscribers.line:
+        if queue.policy.exclusive and (subscribers.line or caller.user != subscribers.declared_by):
+            return Rejected(Reason.QUEUE_LOCKED, queue.name)
+        if len(subscribers.line) >= limits.CONSUMERS_PER_QUEUE_MAX:
+            return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
+
+    def change() -> AnyReply:
+        queue.changes()
+        former = subscribers.put(subscription)
+        if former is not None:
+            del state.subscribed[former.consumer]
+        state.subscribed[command.consumer] = queue
+        state.subscribing[command.consumer[-PROCESS_BYTES:]] = state.now_ms + limits.SUBSCRIPTION_MS
+        return Done()
+
+    return change
+
+
+def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decision:
+    """Decide the end of a subscription. One that another consumer has taken over is left alone."""
+    queue = state.subscribed.get(command.consumer)
+    if queue is None or queue.name != command.queue:
+        return Done(changed=False)
+    subscribers = _subscribers(queue)
+    subscription = subscribers.by_consumer[command.consumer]
+    if command.linger_ms and subscription.ends_ms:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        if command.linger_ms:
+            queue.changes()
+            subscribers.put(structs.replace(subscription, ends_ms=state.now_ms + command.linger_ms))
+            state.timers.subscribers.arm(queue)
+        else:
+            _end(state, command.consumer)
+        return Done()
+
+    return change
+
+
+def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscriptions) -> Decision:
+    """Decide the renewal of all subscriptions of a member process."""
+    if command.process not in state.subscribing:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        state.subscribing[command.process] = state.now_ms + limits.SUBSCRIPTION_MS
+        return Done()
+
+    return change
+
+
+def _subscribers(queue: Queue) -> Subscribers:
+    assert queue.subscribers is not None
+    return queue.subscribers
+
+
+def _end(state: State, consumer: bytes) -> None:
+    queue = state.subscribed.pop(consumer)
+    queue.changes()
+    subscribers = _subscribers(queue)
+    subscribers.remove(consumer)
+    if not subscribers.line and (queue.policy.exclusive or queue.policy.auto_delete):
+        deletion.delete_with_empty_dead_letters(state, queue)
+    elif not subscribers.line:
+        note_use(state, queue)
+
+
+# --- who may lease ---
+def active_consumer(queue: Queue) -> bytes | None:
+    """Return the only consumer that may lease now, b"" if none may, or None if the queue has no such rule (F-9)."""
+    if not (queue.policy.single_active_consumer or queue.policy.exclusive):
+        return None
+    first = next(iter(_subscribers(queue).line.values()), None)
+    if first is None or first.ends_ms:
+        return b""
+    holding = queue.holdings.get(first.consumer)
+    holds_all = queue.leased.messages == (0 if holding is None else holding.messages)
+    return first.consumer if holds_all or not queue.policy.single_active_consumer else b""
+
+
+def check_fetch(queue: Queue) -> Rejected | None:
+    """Return a rejection if the queue serves only consumers with a subscription."""
+    if queue.policy.exclusive or queue.policy.single_active_consumer:
+        option = "exclusive" if queue.policy.exclusive else "single_active_consumer"
+        return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, (option,))
+    return None
+
+
+# --- unused queues ---
+def track(state: State, queue: Queue, user: str, *, grace_ms: int = 0) -> None:
+    """Begin to track the consumers of a queue if its policy says so, and restart its idle time."""
+    if queue.subscribers is None and queue.policy.tracks_consumers:
+        queue.changes()
+        queue.subscribers = Subscribers(user)
+    if queue.subscribers is not None:
+        queue.changes()
+        queue.subscribers.idle_until_ms = 0  # A shorter `expires_ms` takes effect too.
+        note_use(state, queue, grace_ms=grace_ms)
+
+
+def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
+    """Restart the idle time after which a queue without subscriptions is deleted (F-10, F-11)."""
+    policy, subscribers = queue.policy, _subscribers(queue)
+    idle_ms = min(filter(None, (policy.expires_ms, policy.exclusive and limits.UNCLAIMED_QUEUE_MS)), default=0)
+    queue.changes()
+    subscribers.idle_until_ms = idle_ms and max(subscribers.idle_until_ms, state.now_ms + idle_ms + grace_ms)
+    state.timers.subscribers.arm(queue)
+
+
+def note_fetch(state: State, queue: Queue) -> None:
+    """Count a fetch as a use, and also the empty ones that follow it without reaching the log."""
+    note_use(state, queue, grace_ms=queue.policy.expires_ms // _UNNOTED_SHARE)
+
+
+def is_fetch_unnoted(queue: Queue, now_ms: int) -> bool:
+    """Return whether even an empty fetch must enter the log now, to keep an expiring queue alive."""
+    if not queue.policy.expires_ms:
+        return False
+    subscribers = _subscribers(queue)
+    return not subscribers.line and subscribers.idle_until_ms < now_ms + queue.policy.expires_ms
+
+
+def next_due_ms(state: State) -> int | None:
+    """Return the log time at which a subscription ends or an unused queue is deleted."""
+    return min(filter(None, (state.timers.subscribers.next_due_ms(), *state.subscribing.values())), default=None)
+
+
+def expire(state: State) -> None:
+    """End the subscriptions that were neither renewed nor taken over, and delete unused queues."""
+    left, now_ms = ENDED_PER_TICK_MAX, state.now_ms
+    for process in sorted(process for process, until_ms in state.subscribing.items() if until_ms <= now_ms):
+        consumers = sorted(consumer for consumer in state.subscribed if consumer.endswith(process))
+        if len(consumers) <= left:
+            del state.subscribing[process]
+        left = _end_some(state, consumers, left)
+    while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:
+        if _subscribers(queue).line:
+            left = _end_some(state, _subscribers(queue).ended(now_ms), left)
+            continue
+        left -= 1
+        if queue.leased.messages:  # A consumer that fetches is still at work.
+            note_use(state, queue)
+        else:
+            deletion.delete_with_empty_dead_letters(state, queue)
+
+
+def _end_some(state: State, consumers: list[bytes], budget: int) -> int:
+    """End subscriptions as far as the budget goes, and return what is left of it."""
+    for consumer in consumers[:budget]:
+        _end(state, consumer)
+    return max(0, budget - len(consumers))
