@@ -287,7 +287,8 @@ class MoveRecords:
         for chunk in self._chunks:
             for key, position, number in zip(chunk.keys, chunk.positions, chunk.numbers, strict=True):
                 facts = chunk.facts[number]
-                record = {"position": position, "facts": facts and trimmed(facts)}
+                stored: Any = facts and trimmed(facts)  # Earlier releases dump the same bytes.
+                record = MoveRecord(position, stored)
                 rows.append((key, record, chunk.copies[key]) if key in chunk.copies else (key, record))
         return rows
 
