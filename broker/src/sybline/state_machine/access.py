@@ -7,9 +7,10 @@ that an administrator emptied restricts nobody, but a list whose last user or ro
 from collections.abc import Sequence
 from typing import Final
 
+from sybline import limits
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
-from sybline.state_machine.actions import NAMED_ACTIONS, Action
+from sybline.state_machine.actions import ANY, KEY_ACTIONS, NAMED_ACTIONS, Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
@@ -19,6 +20,7 @@ ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 # Represents an empty list wherever empty would mean "no restriction". Members of every version understand it: it admits
 # only disabled users, and the role cannot be deleted.
 NOBODY: Final = ROLE_PREFIX + DENY
+_MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
 _UNAUTHENTICATED: Final = Rejected(Reason.UNAUTHENTICATED)
 
 
@@ -47,13 +49,15 @@ def authorise(state: State, caller: Caller, action: Action, entities: Sequence[s
     if rejected is not None:
         return rejected
     grant = state.accounts.grants_of(caller.user).get(action)
-    if grant is None:
-        # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
-        return forbidden(action, entities[0] if entities and action not in NAMED_ACTIONS else "")
-    if not grant.is_unlimited:
-        for entity in entities:
-            if not grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE):
-                return forbidden(action, entity)
+    if grant is not None and grant.is_unlimited:
+        return None
+    # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
+    if grant is None and (not entities or action in NAMED_ACTIONS):
+        return forbidden(action, "")
+    for entity in entities:
+        is_granted = grant is not None and grant.permits(entity, with_patterns=state.version >= PATTERNS_SINCE)
+        if not is_granted and not _may_use_reply_queue(state, caller.user, action, entity):
+            return forbidden(action, entity)
     return None
 
 
@@ -73,6 +77,43 @@ def destination_entity(exchange: str, routing_key: str) -> str:
 def forbidden(action: Action, subject: str) -> Rejected:
     """Return the permission-denied reply for an action."""
     return Rejected(Reason.FORBIDDEN, subject, (action.value,))
+
+
+# --- reply queues (F-12) ---
+def may_declare_reply_queue(state: State, user: str, name: str) -> bool:
+    """Return whether this is the name of a reply queue, and the user may send requests and so needs one."""
+    return _is_open_reply_name(state, user, Action.CREATE_QUEUE, name) and _has_any(state, user, KEY_ACTIONS)
+
+
+def _may_use_reply_queue(state: State, user: str, action: Action, name: str) -> bool:
+    """Return whether the user may reply to this queue or read its replies. If it is gone, the user may learn that."""
+    if action not in _MESSAGE_ACTIONS or not _is_open_reply_name(state, user, action, name):
+        return False
+    queue, bound = state.queues.get(name), state.routing.keys.get(name)
+    if queue is None or queue.subscribers is None or not queue.policy.exclusive:
+        return queue is None and bound is None and _has_any(state, user, _MESSAGE_ACTIONS)
+    if action in KEY_ACTIONS:
+        return bound == (queue,) and _has_any(state, user, _MESSAGE_ACTIONS)
+    return queue.subscribers.declared_by == user and _has_any(state, user, KEY_ACTIONS)
+
+
+def _is_open_reply_name(state: State, user: str, action: Action, name: str) -> bool:
+    if state.version < 3 or not name.startswith(limits.REPLY_QUEUE_PREFIX):
+        return False
+    return not is_denied(state, user, action, name) and not is_denied(state, user, action, ANY)
+
+
+def _has_any(state: State, user: str, actions: Sequence[Action]) -> bool:
+    grants = state.accounts.grants_of(user)
+    return any(action in grants for action in actions)
+
+
+def is_denied(state: State, user: str, action: Action, name: str) -> bool:
+    """Return whether a role of an existing user denies the action on this name or on a pattern that matches it."""
+    found = state.accounts.user(user)
+    assert found is not None
+    rules = (rule for role in found.roles.values() for rule in role.rules)
+    return any(each == action and (name in denied.names or denied.match(name)) for each, _, denied in rules)
 
 
 # --- access lists of queues ---

@@ -356,6 +356,10 @@ class StateReads:
         """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
         return access.authorise(self._state, caller, action, entities)
 
+    def may_declare_reply_queue(self, user: str, name: str) -> bool:
+        """Return whether an existing user may declare this name as a reply queue, whatever its roles allow (F-12)."""
+        return access.may_declare_reply_queue(self._state, user, name)
+
     def has_created(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session created this user within the retry window (G-4)."""
         operation = (Action.CREATE_USER.value, username)

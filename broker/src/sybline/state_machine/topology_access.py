@@ -4,7 +4,16 @@ A binding lets its destination read messages, and an alternate exchange or a dea
 needs a permission on both ends.
 """
 
-from sybline.state_machine.access import authorise, destination_entity, forbidden, permits
+from sybline import limits
+from sybline.state_machine.access import (
+    authenticate,
+    authorise,
+    destination_entity,
+    forbidden,
+    is_denied,
+    may_declare_reply_queue,
+    permits,
+)
 from sybline.state_machine.actions import KEY_ACTIONS, Action
 from sybline.state_machine.commands import AddBinding, Caller, DeclareQueue, RemoveBinding
 from sybline.state_machine.policy import QueuePolicy
@@ -15,6 +24,8 @@ from sybline.state_machine.state import State
 
 def authorise_declaration(state: State, command: DeclareQueue) -> Rejected | None:
     """Return a rejection unless the caller may create the queue, with its routing key and its dead-letter target."""
+    if _is_reply_queue(state, command):
+        return None
     rejected = authorise_options(state, command.caller, command.name, command.policy)
     if rejected is not None:
         return rejected
@@ -22,18 +33,23 @@ def authorise_declaration(state: State, command: DeclareQueue) -> Rejected | Non
     if permits(state, user, Action.ADD_ROUTING_KEY, key):
         return None
     # CreateQueue implies the first binding, but must not get around a deny that names the key.
-    if permits(state, user, Action.CREATE_QUEUE, key) and not _is_denied_by_name(state, user, key):
+    if permits(state, user, Action.CREATE_QUEUE, key) and not is_denied(state, user, Action.ADD_ROUTING_KEY, key):
         return None
     return forbidden(Action.ADD_ROUTING_KEY, key)
 
 
-def _is_denied_by_name(state: State, user: str, key: str) -> bool:
-    found = state.accounts.user(user)
-    assert found is not None
-    rules = (rule for role in found.roles.values() for rule in role.rules)
-    return any(
-        action == Action.ADD_ROUTING_KEY and (key in denied.names or denied.match(key)) for action, _, denied in rules
-    )
+def _is_reply_queue(state: State, command: DeclareQueue) -> bool:
+    """Return whether the caller declares a reply queue, which needs no permission by name (F-12).
+
+    This holds only while the cluster has less than half of its maximum of queues, so that others can still be created.
+    """
+    policy, name = command.policy, command.name
+    if policy is None or not policy.exclusive or policy.routes_dead_letters or command.dead_letter:
+        return False
+    if command.routing_key != name or authenticate(state, command.caller) is not None:
+        return False
+    has_room = name in state.queues or len(state.queues) < limits.QUEUES_MAX // 2
+    return has_room and may_declare_reply_queue(state, command.caller.user, name)
 
 
 def authorise_options(state: State, caller: Caller, queue: str, policy: QueuePolicy | None) -> Rejected | None:

@@ -91,7 +91,9 @@ class QueueAdministration:
         keys = request.routing_keys or (request.name,)
         for key in keys:
             check_routing_key(key, field="routing_keys")
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
+        machine, caller = self._machine(), call.caller
+        if not (machine.has_session(caller) and machine.may_declare_reply_queue(caller.user, request.name)):
+            await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)

@@ -6,7 +6,7 @@ offset  bytes
 9       8       origin: random number of the proposing process
 17      8       sequence: of that process, rising
 25      8       answered_below: that process waits for no reply to a smaller sequence
-33      …       msgpack array [tag, fields…], see state_machine/commands.py
+33      …       msgpack array [tag, fields…], see state_machine/commands/
 """
 
 import struct

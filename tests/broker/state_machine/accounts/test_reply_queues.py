@@ -1,0 +1,68 @@
+"""Request and reply works for plain producers and consumers, and opens nothing else (F-12)."""
+
+import pytest
+
+from sybline import limits
+from sybline.state_machine.commands import AssignRole, Bind, Checkout, CreateRole, DeclareQueue, Permission, Subscribe
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.replies import Done, Reason
+from tests.support.replicas import Replicas, batch, reason_of
+
+NAME = limits.REPLY_QUEUE_PREFIX + "abc"
+EXCLUSIVE = QueuePolicy(exclusive=True, overflow="skip")
+
+
+def declaration(caller, name=NAME, key=NAME, policy=EXCLUSIVE):
+    return DeclareQueue(caller, name, key, 10, -1, False, policy=policy)
+
+
+@pytest.fixture
+def replicas():
+    return Replicas()
+
+
+def test_a_producer_reads_the_reply_of_a_consumer_and_nobody_else_does(replicas):
+    asker, server = replicas.user("asker", "PRODUCER"), replicas.user("server", "CONSUMER")
+    assert reason_of(replicas.apply(batch(server, (NAME, b"early")))) is Reason.KEY_NOT_FOUND
+    assert replicas.apply(declaration(asker)) == Done()
+    assert reason_of(replicas.apply(Subscribe(server, NAME, server.consumer, ""))) is Reason.QUEUE_LOCKED
+    other = replicas.user("other", "PRODUCER")
+    assert reason_of(replicas.apply(Checkout(other, NAME, 1, 1000, 1000))) is Reason.FORBIDDEN
+    assert replicas.apply(Subscribe(asker, NAME, asker.consumer, "")) == Done()
+    reply = replicas.publish(NAME, by=server)
+    assert replicas.fetch(asker, NAME) == reply
+    assert replicas.settle(asker, NAME, reply).settled == 1
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"name": "orders", "key": "orders"},
+        {"key": "orders"},
+        {"policy": None},
+        {"policy": QueuePolicy(auto_delete=True)},
+        {"policy": QueuePolicy(exclusive=True, dead_letter_routing_key="orders")},
+    ],
+)
+def test_a_producer_declares_nothing_but_a_reply_queue(replicas, fields):
+    asker = replicas.user("asker", "PRODUCER")
+    assert reason_of(replicas.apply(declaration(asker, **fields))) is Reason.FORBIDDEN
+
+
+def test_a_reply_name_leads_to_no_other_queue(replicas):
+    server = replicas.user("server", "CONSUMER")
+    replicas.declare("orders")
+    replicas.apply(Bind(replicas.root, "orders", NAME))
+    assert reason_of(replicas.apply(batch(server, (NAME, b"x")))) is Reason.FORBIDDEN
+    replicas.apply(declaration(replicas.root))
+    assert reason_of(replicas.apply(batch(server, (NAME, b"x")))) is Reason.FORBIDDEN
+
+
+def test_a_deny_or_the_lack_of_any_permission_closes_reply_queues(replicas):
+    replicas.apply(declaration(replicas.root))
+    nobody, server = replicas.user("nobody"), replicas.user("server", "CONSUMER")
+    assert reason_of(replicas.apply(batch(nobody, (NAME, b"x")))) is Reason.FORBIDDEN
+    assert reason_of(replicas.apply(declaration(server, NAME + "2", NAME + "2"))) is Reason.FORBIDDEN
+    replicas.apply(CreateRole(replicas.root, "mute", "{}", (Permission("SubmitBatchedMessages", (), ("*",)),)))
+    replicas.apply(AssignRole(replicas.root, "server", "mute"))
+    assert reason_of(replicas.apply(batch(server, (NAME, b"x")))) is Reason.FORBIDDEN
