@@ -1205,7 +1205,7 @@ spec:
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
       schema:
         openAPIV3Schema:
-          description: A queue of a SyblineCluster, with its limits and bindings.
+          description: A queue of a SyblineCluster, with its options and bindings.
           type: object
           required: [spec]
           properties:
@@ -1220,6 +1220,10 @@ spec:
                   message: deadLetters cannot be changed; create another queue
                 - rule: self.deadLetters || !has(self.deadLetterQueue)
                   message: deadLetterQueue needs deadLetters to be true
+                - rule: '!self.deadLetters || !(has(self.deadLetterExchange) || has(self.deadLetterRoutingKey))'
+                  message: deadLetterExchange and deadLetterRoutingKey need deadLetters to be false
+                - rule: '(has(self.maxPriority) ? self.maxPriority : 0) == (has(oldSelf.maxPriority) ? oldSelf.maxPriority : 0)'
+                  message: maxPriority cannot be changed; create another queue
               properties:
                 cluster:
                   description: The SyblineCluster. It cannot be changed.
@@ -1255,8 +1259,8 @@ spec:
                   items: {type: string, maxLength: 255, pattern: *name}
                 maxMessages: &messages
                   description: >-
-                    Maximum queue length, including unacked messages; a full queue rejects publishes. Defaults to the
-                    cluster setting queues.messages.
+                    Maximum queue length, including unacked and scheduled messages. Defaults to the cluster setting
+                    queues.messages.
                   type: integer
                   format: int64
                   minimum: 1
@@ -1278,16 +1282,76 @@ spec:
                   format: int64
                   minimum: 0
                   maximum: 4294967295
+                overflow:
+                  description: >-
+                    What a full queue does. reject fails the publish, skip lets only this queue miss the message, and
+                    drop_oldest drops the oldest ready messages. Defaults to reject.
+                  type: string
+                  enum: [reject, skip, drop_oldest]
+                messageTtl: &duration
+                  description: >-
+                    Time from when a message is first ready until it expires, such as 30s or 7d; at least 50ms. A change
+                    applies to later messages. By default, messages do not expire.
+                  type: string
+                  maxLength: 32
+                  pattern: ^(0|([0-9]{1,15}(ms|s|m|h|d))+)$
+                maxPriority:
+                  description: Highest priority level. Defaults to 0, which means no priorities. It cannot be changed.
+                  type: integer
+                  minimum: 0
+                  maximum: 31
+                retryDelay: &retryDelay
+                  <<: *duration
+                  description: Backoff after the first failed attempt, such as 5s; at most 30d. By default, there is none.
+                retryDelayMax: &retryDelayMax
+                  <<: *duration
+                  description: Longest backoff, from retryDelay to 30d. Defaults to 1h.
+                retryFactor: &retryFactor
+                  description: Multiplies the backoff after each further failed attempt. Defaults to 2.
+                  type: integer
+                  minimum: 1
+                  maximum: 100
+                retryJitterPercent: &retryJitter
+                  description: Each backoff is longer by up to this many percent. Defaults to 20.
+                  type: integer
+                  minimum: 0
+                  maximum: 100
+                deadLetterExchange:
+                  description: The exchange that receives the dead letters, in place of a dead-letter queue of its own.
+                  type: string
+                  maxLength: 255
+                  pattern: *name
+                deadLetterRoutingKey:
+                  description: >-
+                    Routing key of the dead letters, which otherwise keep theirs. Without deadLetterExchange, they go to
+                    the queues that are bound to this key.
+                  type: string
+                  maxLength: 255
+                  pattern: *name
+                singleActiveConsumer: &singleActive
+                  description: Delivers only to the oldest consumer; the next one takes over when it ends.
+                  type: boolean
+                expires:
+                  <<: *duration
+                  description: >-
+                    Deletes the queue and its messages after this long without a consumer, fetch or declaration; at least
+                    1s. The operator then creates it again, empty. By default, it never expires.
                 deadLetters:
                   description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                   type: boolean
                   default: false
                 deadLetterQueue:
-                  description: Limits of the dead-letter queue.
+                  description: Options of the dead-letter queue.
                   type: object
                   properties:
                     maxMessages: {<<: *messages, description: Maximum number of dead letters. Defaults to the queue's limit.}
                     maxBytes: {<<: *bytes, description: Maximum total size of dead letters. Defaults to the queue's limit.}
+                    messageTtl: {<<: *duration, description: Time until a dead letter expires. By default it never does.}
+                    retryDelay: *retryDelay
+                    retryDelayMax: *retryDelayMax
+                    retryFactor: *retryFactor
+                    retryJitterPercent: *retryJitter
+                    singleActiveConsumer: *singleActive
                 producers: &access
                   description: >-
                     Restricts publishing to these users, or to role:NAME. An empty list lifts the restriction. Without
@@ -1422,7 +1486,7 @@ spec:
                   maxLength: 128
                   pattern: '^[!-$&-+\-.0-9;-~]+$'
                 publish: &entities
-                  description: The routing keys to which the user may publish. A trailing * matches a prefix.
+                  description: The routing keys, or EXCHANGE/KEY, to which the user may publish. A trailing * matches a prefix.
                   type: array
                   maxItems: 64
                   x-kubernetes-list-type: set
@@ -1433,6 +1497,11 @@ spec:
                 manage:
                   <<: *entities
                   description: The queues that the user may peek at, purge and redrive. A trailing * matches a prefix.
+                configure:
+                  <<: *entities
+                  description: >-
+                    The queues and exchanges that the user may create and delete, and the routing keys to which it may
+                    bind them. A key of a named exchange is EXCHANGE/KEY. A trailing * matches a prefix.
                 roles:
                   description: >-
                     Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed
