@@ -47,10 +47,12 @@ class Scene:
         self.multiplexers[0].publish(batch(self.root, (queue, body)), outcome.set_result, deadline_s)
         return outcome
 
-    async def consume(self, credit: int, queue: str = "q", *, member: int = 0, acks: bool = False) -> "Worker":
+    async def consume(
+        self, credit: int, queue: str = "q", *, member: int = 0, acks: bool = False, name: str = ""
+    ) -> "Worker":
         """Open a consumer. With `acks`, it acks each message at once and renews its credit."""
         worker = Worker(acks)
-        worker.consumer = await self.consumers[member].open(self.root, queue, worker.on_change)
+        worker.consumer = await self.consumers[member].open(self.root, queue, worker.on_change, name)
         worker.consumer.add_credit(credit)
         return worker
 
