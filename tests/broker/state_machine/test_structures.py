@@ -10,7 +10,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.pages import Capture, Paged, PageReader, Table
-from sybline.state_machine.queues import moves, ranges
+from sybline.state_machine.queues import moves, ranges, sorted_pairs
 from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.moves import MoveRecords
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
@@ -25,7 +25,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let few elements fill many chunks."""
     monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
-    monkeypatch.setattr(moves, "CHUNK_PAIRS", 4)
+    monkeypatch.setattr(sorted_pairs, "CHUNK_PAIRS", 4)
 
 
 class Pages:

@@ -1,19 +1,20 @@
-"""Tables by key hold what a dict would, however their chunks are cut."""
+"""Tables by key and delayed ranges hold what a dict would, however their chunks are cut."""
 
 import random
 
 import pytest
 
 from sybline.state_machine.pages import Capture, Paged, PageReader
-from sybline.state_machine.queues import key_table
+from sybline.state_machine.queues import key_table, ranges
+from sybline.state_machine.queues.delays import DelayedRanges
 from sybline.state_machine.queues.key_table import OBJECTS, Timetable
+from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 
 
-def reloaded(table):
+def reloaded(table, loaded):
     capture = Capture(1)
     numbers = table.capture(capture)
     pages = dict(capture.collect(1 << 30))
-    loaded = Timetable(Paged(), OBJECTS)
     loaded.load_pages(numbers, PageReader(pages.__getitem__, is_kept=False))
     return loaded
 
@@ -37,7 +38,7 @@ def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypa
             table.remove(key, stop)
             model = {each: values for each, values in model.items() if not key <= each < stop}
         else:
-            table = reloaded(table)
+            table = reloaded(table, Timetable(Paged(), OBJECTS))
         assert {key + n: tuple(values) for key, count, *values in table for n in range(count)} == model
         assert table.messages == len(model)
         due_ms, key = min(((values[0], key) for key, values in model.items()), default=(None, None))
@@ -45,3 +46,28 @@ def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypa
         if model:
             assert table.first_due(due_ms)[0] == key
             assert table.first_due(due_ms - 1) is None
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_delayed_ranges_find_the_earliest_and_are_stored_as_other_ranges(seed, monkeypatch):
+    monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
+    monkeypatch.setattr("sybline.state_machine.queues.delays._STALE_ENTRIES", 2)
+    rng = random.Random(seed)
+    delayed, model = DelayedRanges(Paged()), {}
+    for _ in range(800):
+        choice, key = rng.random(), rng.randrange(400)
+        end, part = delayed.part(key, key + rng.choice((1, 2, 20)))
+        if choice < 0.03:
+            delayed = reloaded(reloaded(delayed, RangeSet(Paged())), DelayedRanges(Paged()))
+        elif part is None:
+            values = rng.randrange(1, 30) << 33, rng.randrange(3)
+            delayed.add(MessageRange(key, end - key, 1, 0, values[1], deadline_ms=values[0]))
+            model.update(dict.fromkeys(range(key, end), values))
+        else:
+            part = delayed.earliest() if choice < 0.3 else part
+            delayed.remove(part)
+            model = {each: values for each, values in model.items() if not part.key <= each < part.end}
+        assert {n: (s.deadline_ms, s.delivery_count) for s in delayed for n in range(s.key, s.end)} == model
+        earliest = delayed.earliest()
+        expected = min(((values[0], key) for key, values in model.items()), default=None)
+        assert (earliest and (earliest.deadline_ms, earliest.key)) == expected

@@ -8,8 +8,8 @@ so changing it does not change the set. This module knows nothing of queues or r
 import struct
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterable, Iterator
+from typing import ClassVar, Final, Self
 
 from msgspec import Struct
 
@@ -22,6 +22,7 @@ _SPARE_HISTORIES: Final = 32  # Unreferenced histories are compacted only beyond
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
 _HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a range, in their order
 _SINCE_FIELD: Final = 4  # of a history
+_DEADLINE: Final = slice(25, 33)  # The bytes of `deadline_ms` in a history.
 _PAGE: Final = struct.Struct("<II")  # ranges, histories
 ATTEMPTS_MAX: Final = (1 << 32) - 1  # A history stores the number of attempts in 32 bits.
 
@@ -70,7 +71,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
         self.count -= count
 
 
-class _RangeChunk(Paged):
+class RangeChunk(Paged):
     """Up to CHUNK_RANGES ranges. Each history is stored once for neighbours that went through the same commands."""
 
     __slots__ = ("counts", "histories", "keys", "rows")
@@ -149,9 +150,9 @@ class _RangeChunk(Paged):
             del self.keys[at], self.counts[at], self.rows[row]
         return end < last
 
-    def cut(self, at: int) -> "_RangeChunk":
+    def cut(self, at: int) -> Self:
         """Keep the ranges before `at` and return the others."""
-        rest = _RangeChunk()
+        rest = type(self)()
         rest.keys, self.keys = self.keys[at:], self.keys[:at]
         rest.counts, self.counts = self.counts[at:], self.counts[:at]
         rest.rows, self.rows = self.rows[at * _ROW.size :], self.rows[: at * _ROW.size]
@@ -160,13 +161,28 @@ class _RangeChunk(Paged):
         self._compact_histories()
         return rest
 
+    def deadlines(self) -> "array[int]":
+        """Return the `deadline_ms` of each range."""
+        of_history = [int.from_bytes(history[_DEADLINE], "little") for history in self.histories]
+        return array(KEYS, [of_history[history] for _, _, history in _ROW.iter_unpack(self.rows)])
+
+    def with_deadlines(self, deadlines: Iterable[int]) -> "RangeChunk":
+        """Return the same ranges with another `deadline_ms` each. The result shares the keys and counts."""
+        chunk, numbers = RangeChunk(), dict[bytes, int]()
+        for (size_bytes, entered_s, old), deadline_ms in zip(_ROW.iter_unpack(self.rows), deadlines, strict=True):
+            history = self.histories[old]
+            history = history[: _DEADLINE.start] + deadline_ms.to_bytes(8, "little") + history[_DEADLINE.stop :]
+            chunk.rows += _ROW.pack(size_bytes, entered_s, numbers.setdefault(history, len(numbers)))
+        chunk.keys, chunk.counts, chunk.histories = self.keys, self.counts, list(numbers)
+        return chunk
+
     def encode(self, capture: Capture) -> bytes:
         columns = (column_bytes(self.keys), column_bytes(self.counts), self.rows)
         counts = _PAGE.pack(len(self.keys), len(self.histories))
         return b"".join((counts, *columns, *self.histories))
 
     @classmethod
-    def decode(cls, page: bytes) -> "_RangeChunk":
+    def decode(cls, page: bytes) -> Self:
         """Return the ranges in a page."""
         spans, histories = _PAGE.unpack_from(page)
         ends = [_PAGE.size]
@@ -184,13 +200,15 @@ class _RangeChunk(Paged):
 class RangeSet:
     """Disjoint ranges sorted by key; in chunks, so that a change moves at most one of them."""
 
-    __slots__ = ("_chunks", "_firsts", "_owner", "messages")
+    __slots__ = ("_chunk_ranges", "_chunks", "_firsts", "_owner", "messages")
+    _chunk_type: ClassVar[type[RangeChunk]] = RangeChunk
 
-    def __init__(self, owner: Paged) -> None:
+    def __init__(self, owner: Paged, chunk_ranges: int = CHUNK_RANGES) -> None:
         """`owner` is the part whose page references the pages of the ranges."""
         self._owner = owner
         self._firsts: list[int] = []  # smallest key of each chunk
-        self._chunks: list[_RangeChunk] = []
+        self._chunks: list[RangeChunk] = []
+        self._chunk_ranges = min(chunk_ranges, CHUNK_RANGES)
         self.messages = 0
 
     # --- mutations ---
@@ -208,18 +226,18 @@ class RangeSet:
     def _place_for(self, key: int) -> tuple[int, int]:
         """Return the number of a chunk with room, and the place in it, where a range with this key belongs."""
         if not self._firsts:
-            self._open_chunk(0, key, _RangeChunk())
+            self._open_chunk(0, key, self._chunk_type())
             return 0, 0
         number = self._chunk(key)
         chunk = self._chunks[number]
         at = bisect_right(chunk.keys, key)
-        if len(chunk.keys) < CHUNK_RANGES:
+        if len(chunk.keys) < self._chunk_ranges:
             return number, at
         # With ascending keys, full chunks stay full. With descending keys, the next chunk fills up.
         if at == len(chunk.keys):
             number += 1
-            if number == len(self._chunks) or len(self._chunks[number].keys) == CHUNK_RANGES:
-                self._open_chunk(number, key, _RangeChunk())
+            if number == len(self._chunks) or len(self._chunks[number].keys) >= self._chunk_ranges:
+                self._open_chunk(number, key, self._chunk_type())
             return number, 0
         self._halve(number)
         return self._place_for(key)
@@ -227,10 +245,10 @@ class RangeSet:
     def _halve(self, number: int) -> None:
         chunk = self._chunks[number]
         chunk.changes()
-        rest = chunk.cut(CHUNK_RANGES // 2)
+        rest = chunk.cut(len(chunk.keys) // 2)
         self._open_chunk(number + 1, rest.keys[0], rest)
 
-    def _open_chunk(self, number: int, first: int, chunk: _RangeChunk) -> None:
+    def _open_chunk(self, number: int, first: int, chunk: RangeChunk) -> None:
         self._firsts.insert(number, first)
         self._chunks.insert(number, chunk)
 
@@ -246,7 +264,7 @@ class RangeSet:
             del self._firsts[number], self._chunks[number]
             return False
         self._firsts[number] = chunk.keys[0]
-        if len(chunk.keys) > CHUNK_RANGES:
+        if len(chunk.keys) > self._chunk_ranges:
             self._halve(number)
         return is_left
 
@@ -342,7 +360,7 @@ class RangeSet:
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty object from pages."""
         for number in column_from(PAGE_NUMBERS, pages):
-            chunk = _RangeChunk.decode(reader.read(number))
+            chunk = self._chunk_type.decode(reader.read(number))
             reader.adopt(chunk, number)
             self._open_chunk(len(self._chunks), chunk.keys[0], chunk)
             self.messages += sum(chunk.counts)

@@ -15,6 +15,7 @@ from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.removal import remove
 from sybline.state_machine.state import State
 
+DELAYS_PER_TICK_MAX: Final = 300  # From state version 3 on. Each takes up to 100 us.
 _JITTERED_PARTS_MAX: Final = 100  # The messages of a larger range share their delays, to bound the work of a nack.
 _GOLDEN: Final = 0x9E3779B97F4A7C15  # Multiplying by this spreads neighbouring keys evenly.
 _DOUBLINGS_MAX: Final = 64  # With any factor above 1, this many steps exceed every maximum.
@@ -111,7 +112,7 @@ def _put_back(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> 
 
 def end_delays(state: State, budget: int) -> int:
     """Make up to `budget` delayed ranges ready, by (due time, queue, key), and return how many."""
-    used = 0
+    used, budget = 0, budget if state.version < 3 else min(budget, DELAYS_PER_TICK_MAX)
     while used < budget and (queue := state.timers.delays.first_due(state.timer_ms)) is not None:
         span = queue.delayed.earliest()
         assert span is not None
