@@ -71,11 +71,11 @@ def _check_marks(queue: Queue) -> None:
     assert tables.schedule.earliest_ms() == min((row[2] for row in tables.schedule), default=None)
     for span in tables.overdue:
         assert queue.leased.at(span.key) or queue.parked.spans.at(span.key), "an expired message is not requeued (F-4)"
-    for first, *others in tables.groups.keys.values():
+    for first, *others in tables.groups:
         assert queue.holds_key(first)
         assert tables.blocked.at(first) is None, "the first message of a group can be delivered (F-8)"
         assert all(map(tables.blocked.at, others)), "the others wait for it (F-8)"
-    assert sum(len(keys) - 1 for keys in tables.groups.keys.values()) == tables.blocked.messages
+    assert sum(len(keys) - 1 for keys in tables.groups) == tables.blocked.messages
 
 
 def _ranges(spans: RangeSet) -> list[tuple[int, int]]:

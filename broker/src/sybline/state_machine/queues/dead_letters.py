@@ -114,14 +114,13 @@ def _move(
 ) -> int:
     """Dead-letter up to `messages` from the front of a range, and return how many have left the queue."""
     target = queue.dead_letters
-    if target is None:
-        moved = 0
-        while moved < messages and _route(state, queue, span, span.key + moved, reason, is_parked=is_parked):
-            moved += 1
-            if not _moves_left(state, queue):
-                break
-        return moved
     moved = 0
+    if target is None:
+        for key in range(span.key, span.key + messages):
+            if not (_moves_left(state, queue) and _route(state, queue, span, key, reason, is_parked=is_parked)):
+                break
+            moved += 1
+        return moved
     for key in range(span.key, span.key + messages):
         if not move_in(state, queue, target, key, span.size_bytes, _facts(queue, span, key, reason)):
             break

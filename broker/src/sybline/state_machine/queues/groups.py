@@ -2,9 +2,13 @@
 
 from array import array
 from bisect import bisect_left
+from collections.abc import Iterator
 from hashlib import blake2b
+from typing import Final
 
 from sybline.util.binary import KEYS
+
+_KEY_BYTES: Final = 8
 
 
 def group_number(name: str) -> int:
@@ -15,27 +19,38 @@ def group_number(name: str) -> int:
 class Groups:
     """The ascending keys of each group. Only the first of them can be delivered."""
 
-    __slots__ = ("keys",)
+    __slots__ = ("_keys",)
 
     def __init__(self) -> None:
-        self.keys: dict[int, array[int]] = {}
+        # Unlike an array, a bytearray drops its front in constant time.
+        self._keys: dict[int, bytearray] = {}
+
+    def __len__(self) -> int:
+        return len(self._keys)
+
+    def __iter__(self) -> Iterator[list[int]]:
+        """Yield the keys of each group."""
+        return (array(KEYS, bytes(keys)).tolist() for keys in self._keys.values())
 
     def join(self, group: int, key: int, messages: int) -> bool:
         """Append messages to a group, and return whether it was empty."""
-        keys = self.keys.get(group)
-        if keys is None:
-            self.keys[group] = array(KEYS, range(key, key + messages))
+        is_new = group not in self._keys
+        added = array(KEYS, range(key, key + messages))
+        if is_new:
+            self._keys[group] = bytearray(added)
         else:
-            keys.extend(range(key, key + messages))
-        return keys is None
+            self._keys[group] += added
+        return is_new
 
     def leave(self, group: int, key: int, messages: int) -> int | None:
         """Remove those of the messages that are in the group, and return its first key, or None if it is empty now."""
-        keys = self.keys.get(group)
-        if keys is None:
+        stored = self._keys.get(group)
+        if stored is None:
             return None
-        del keys[bisect_left(keys, key) : bisect_left(keys, key + messages)]
-        if keys:
-            return keys[0]
-        del self.keys[group]
-        return None
+        with memoryview(stored).cast(KEYS) as keys:
+            start, stop = bisect_left(keys, key), bisect_left(keys, key + messages)
+            first = keys[0] if start else keys[stop] if stop < len(keys) else None
+        del stored[start * _KEY_BYTES : stop * _KEY_BYTES]
+        if first is None:
+            del self._keys[group]
+        return first

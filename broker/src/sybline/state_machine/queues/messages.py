@@ -256,7 +256,7 @@ class QueueMessages(Paged):
     def leave_groups(self, key: int, messages: int) -> None:
         """Remove messages from their groups, and make the next message of each group ready."""
         tables = self.marked
-        if tables is None or not tables.groups.keys:
+        if tables is None or not tables.groups:
             return
         for group, start, count in tables.grouped(key, key + messages):
             first = tables.groups.leave(group, start, count)
