@@ -142,6 +142,8 @@ def test_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) 
     told = tuple(name if isinstance(value, str) else value for value in values)
     if reason is Reason.QUEUE_EXISTS:
         told = ("routingKey", name, name)
+    if reason in (Reason.EXCHANGE_EXISTS, Reason.INVALID_PATTERN):
+        told = (values[0], *told[1:])  # the first value is a word of ours
     subject = name if reason not in (Reason.LIMIT, Reason.INTERNAL) else "queues"
     if reason is Reason.FORBIDDEN:
         told = values  # an action is a word of ours

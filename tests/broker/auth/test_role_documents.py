@@ -141,7 +141,7 @@ def test_every_action_is_known() -> None:
         (document({"Ack": "Allow:q"}), "action can only be: deny or allow"),
         (document({"CreateQueue": "yes"}), "action can only be: deny or allow"),
         (document({"CreateQueue": "allow "}), "action can only be: deny or allow"),
-        (document({"CreateQueue": "allow:q"}), "action can only be: deny or allow"),
+        (document({"CreateUser": "allow:q"}), "action can only be: deny or allow"),
     ],
 )
 def test_a_bad_document_is_refused_in_the_words_old_clients_know(raw: str, text: str) -> None:

@@ -196,8 +196,8 @@ def test_without_permission_known_and_unknown_names_are_denied_alike(replicas: R
 def test_a_role_that_the_edge_should_have_refused_is_a_bug_and_not_a_role(replicas: Replicas) -> None:
     broken = (
         (Permission("FlyAway", (ANY,), ()),),
-        (Permission("CreateQueue", ("q",), ()),),
-        (Permission("CreateQueue", (ANY,), (ANY,)),),
+        (Permission("CreateUser", ("q",), ()),),
+        (Permission("CreateUser", (ANY,), (ANY,)),),
         (Permission("GetMessages", (), ()),),
         (Permission("GetMessages", ("",), ()),),
         (allow(Action.ACK, "q"), allow(Action.ACK, "r")),
