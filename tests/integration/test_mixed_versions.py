@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
+import grpc
 import pytest
 
 from sybline.state_machine import versions
@@ -13,6 +14,7 @@ from tests.support.client import Client
 from tests.support.cluster import CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
 from tests.support.releases import FIRST, SECOND, THIS, Release, StoredState, installed, stored_state
+from tests.support.streams import publish_frame, routed_frame, stream
 from tests.support.waiting import wait_for, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
@@ -113,6 +115,35 @@ async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluste
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
     await refuses_to_go_back(cluster, second)
+
+
+async def test_no_member_ignores_a_publish_option_beside_the_second_release(
+    own_cluster: Callable[..., Cluster],
+) -> None:
+    cluster = own_cluster()
+    cluster[1].program = (await asyncio.to_thread(installed, SECOND)).program
+    await cluster.start_and_wait()
+
+    async def has_streams() -> bool:
+        return (await membership(cluster, 2)).state_version == 2
+
+    await wait_until(has_streams, what="state version 2")
+    async with Client(cluster[1].address) as old, Client(cluster[2].address) as new:
+        await old.login()
+        await new.login()
+        await new.create_queue("q")
+        for client, code, text in (
+            (old, grpc.StatusCode.INVALID_ARGUMENT, "there is no routing key of number 0"),
+            (new, grpc.StatusCode.FAILED_PRECONDITION, "member 1 (member-1) runs an earlier version of Sybline"),
+        ):
+            async with stream(client, "Publish") as publish:
+                await publish.write(routed_frame(1, b"later", delays_ms=[60_000]))
+                ended = await publish.fails_with()
+                assert ended[0] is code
+                assert text in ended[1]
+        response = await publish_frame(new, routed_frame(1, b"", b"now", priorities=[0, 0]))
+        assert [(each.sequence, each.text) for each in response.refusals] == [(1, "data must contain some information")]
+        assert [body for _, body in await old.fetch("q")] == [b"now"]
 
 
 async def wait_for_newest_version(cluster: Cluster) -> None:

@@ -7,6 +7,7 @@ wait, a local state that lags behind what the cluster has acknowledged.
 import asyncio
 from collections.abc import Callable, Sequence
 
+from sybline import limits
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
 from sybline.replication.interface import AppliedHook, CommandSource, NoteHook, ReplicationStatus
@@ -166,6 +167,17 @@ class MemoryLog(MemoryMembership):
     def drop(self, index: int) -> None:
         """Forget an entry, as if nothing needed it any more."""
         del self._payloads[index]
+
+    def compact(self) -> int:
+        """Rewrite the publishes as compaction does, and return how many bytes that has freed."""
+        per_entry, freed = limits.BATCH_MESSAGES_MAX, 0
+        for index, payload in list(self._payloads.items()):
+            live = self.machine.live_bodies(index * per_entry, (index + 1) * per_entry, per_entry)
+            runs = [(position % per_entry, count) for position, count in zip(live.positions, live.counts, strict=True)]
+            if (thinned := codec.thin(payload, runs)) is not None:
+                self._payloads[index] = thinned
+                freed += len(payload) - len(thinned)
+        return freed
 
     def advance(self, seconds: float) -> None:
         """Let time pass, and let what is due happen."""

@@ -1,7 +1,7 @@
 """One stream of sybline.v1.Streams to a member, and the requests and answers on it."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -61,6 +61,22 @@ def frame(sequence: int, *bodies: bytes, key: str = "q", **more: Any) -> pb.Publ
         bodies=b"".join(bodies),
         **more,
     )
+
+
+def routed_frame(sequence: int, *bodies: bytes, to: Sequence[tuple[str, str]] = (("", "q"),), **more: Any) -> Any:
+    """Return a frame with destinations, each given as exchange and routing key."""
+    request = frame(sequence, *bodies, **more)
+    request.ClearField("routing_keys")
+    request.destinations.extend(pb.Destination(exchange=exchange, routing_key=key) for exchange, key in to)
+    return request
+
+
+async def publish_frame(client: Client, request: pb.PublishRequest) -> pb.PublishResponse:
+    """Publish one frame on a stream of its own, and return the response."""
+    async with stream(client, "Publish") as publish:
+        await publish.write(request)
+        response: pb.PublishResponse = await publish.read()
+        return response
 
 
 def bodies_of(response: pb.ConsumeResponse) -> list[bytes]:

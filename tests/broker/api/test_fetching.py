@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from sybline import limits
+from sybline.api import fetching
 from sybline.api.convert import MessageIds
-from sybline.api.legacy import fetch as fetching
 from sybline.delivery.polls import is_yes, poll_note, poll_query_note
 from sybline.errors import NoLeader
 from sybline.state_machine import versions

@@ -42,8 +42,10 @@ async def test_a_message_that_is_refused_spoils_no_other(client: Client) -> None
             sequence=1,
             routing_keys=["q", "nowhere"],
             key_numbers=[0, 1, 0, 0],
-            sizes=[1, 1, 0, 1],
-            bodies=b"abd",
+            headers=[pb.Headers(), pb.Headers(texts={"": "unnamed"})],
+            header_numbers=[0, 0, 1, 0],
+            sizes=[1, 1, 1, 1],
+            bodies=b"abcd",
         )
         await publish.write(request)
         response = await publish.read()

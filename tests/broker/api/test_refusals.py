@@ -75,6 +75,8 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "UNAVAILABLE",
         "a frame of this producer is missing: open a stream again and send what is not confirmed",
     ),
+    Reason.SKIPPED: ("q", (), "RESOURCE_EXHAUSTED", "queue 'q' is full and has skipped the messages"),
+    Reason.DELAY_TOO_LONG: ("", (7, 5), "INVALID_ARGUMENT", "deliver_at_ms must be at most 5 ms from now, not 7 ms"),
     Reason.BATCH_TOO_MIXED: (
         "",
         (100_001, 100_000),

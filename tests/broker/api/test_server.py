@@ -144,6 +144,7 @@ async def test_reflection_lists_what_is_served(channel: grpc.aio.Channel) -> Non
         "sybline.v1.Exchanges",
         "sybline.v1.Admin",
         "sybline.v1.Backups",
+        "sybline.v1.Messaging",
         "sybline.v1.Queues",
         "sybline.v1.Streams",
     ]

@@ -18,11 +18,17 @@ from tests.support.waiting import wait_for
 
 
 def generic_long_poll(site: Site, queue: str) -> bytes:
-    body = json.dumps({"queueName": queue, "amount": 1})
+    return long_poll_of(site, "Messages/GetMessages", {"queueName": queue, "amount": 1})
+
+
+def messaging_long_poll(site: Site, queue: str) -> bytes:
+    return long_poll_of(site, "Messaging/FetchMessages", {"queue": queue})
+
+
+def long_poll_of(site: Site, method: str, fields: object) -> bytes:
+    body = json.dumps(fields)
     headers = f"host: x\r\nsyb-wait-ms: 20000\r\nauthorization: {site.headers['Authorization']}"
-    return (
-        f"POST /api/v1/Messages/GetMessages HTTP/1.1\r\n{headers}\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
-    )
+    return f"POST /api/v1/{method} HTTP/1.1\r\n{headers}\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
 
 
 async def wait_until_requeued(site: Site) -> None:
@@ -32,7 +38,7 @@ async def wait_until_requeued(site: Site) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("build", [Site.long_poll, generic_long_poll])
+@pytest.mark.parametrize("build", [Site.long_poll, generic_long_poll, messaging_long_poll])
 async def test_a_long_poll_ends_when_its_caller_hangs_up(site: Site, build: Any) -> None:
     await site.create_queue("orders")
     async with dialled(site.port) as (_, writer):

@@ -1,33 +1,47 @@
-"""Encodes deliveries as ConsumeResponse columns. A row holds messages with the same size, headers and history."""
+"""Encodes deliveries as ConsumeResponse columns. The messages of a row share size, headers, label and history."""
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeAlias
 
 from sybline import limits
+from sybline.api.wall_time import ToWall
+from sybline.state_machine.labels import Label
 from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import streams_pb2 as pb
 
-# The limit for the bodies and headers of one response. A single row may exceed it; its lease bounds its size.
+# The limit for the bodies and metadata of one response. A single row may exceed it; its lease bounds its size.
 COLUMNS_BYTES: Final = 1 * limits.MIB
+_DEATH_BYTES: Final = 48  # An encoded death without the name of its queue.
+Row: TypeAlias = tuple[int, int, memoryview, bytes, Label]  # The first id, count, bodies, headers and label.
 
 
 class Columns:
     """The rows of one response."""
 
     __slots__ = (
+        "_last_facts",
+        "_last_label",
+        "_plain",
         "bodies",
         "bytes",
         "counts",
         "deliveries",
+        "facts",
         "header_numbers",
         "headers",
+        "labels",
         "positions",
         "published_ms",
         "sizes",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, queue: str, facts: Mapping[int, DeadLetterInfo]) -> None:
+        """`facts` has the dead-letter metadata by delivery position."""
+        self.facts = facts
+        self._last_facts: DeadLetterInfo | None = None
+        self._plain = self._last_label = Label(queue)  # The label that a response need not name.
+        self.labels: list[Label] = []
         self.positions: list[int] = []
         self.counts: list[int] = []
         self.sizes: list[int] = []
@@ -36,21 +50,26 @@ class Columns:
         self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
         self.header_numbers: list[int] = []
         self.bodies: list[memoryview] = []
-        self.bytes = 0  # The size of all bodies and headers.
+        self.bytes = 0  # The size of all bodies and metadata.
 
     def has_room_for(self, body_bytes: int, headers: bytes) -> bool:
         """Return whether a row with this body size and these headers still fits."""
         more = body_bytes if headers in self.headers else body_bytes + len(headers)
         return not self.positions or self.bytes + more <= COLUMNS_BYTES
 
-    def add(
-        self, delivery: Delivery, position: int, count: int, bodies: memoryview, headers: bytes, published_ms: int
-    ) -> None:
-        """Add messages of a delivery as a row."""
+    def add(self, delivery: Delivery, published_ms: int, row: Row) -> None:
+        """Add messages of a delivery."""
+        position, count, bodies, headers, label = row
         number = self.headers.get(headers)
         if number is None:
             number = self.headers[headers] = len(self.headers)
             self.bytes += len(headers)
+        if label.group or label != self._last_label:
+            self._last_label = label
+            self.bytes += len((label.routing_key + label.exchange + label.group).encode())
+        if self.facts and (facts := self.facts.get(delivery.position)) is not None and facts != self._last_facts:
+            self._last_facts = facts
+            self.bytes += sum([_DEATH_BYTES + len(each.queue.encode()) for each in (facts, *facts.history())])
         self.bytes += len(bodies)
         self.positions.append(position)
         self.counts.append(count)
@@ -58,17 +77,15 @@ class Columns:
         self.deliveries.append(delivery)
         self.published_ms.append(published_ms)
         self.header_numbers.append(number)
+        self.labels.append(label)
         self.bodies.append(bodies)
 
-    def fill(self, response: pb.ConsumeResponse, facts: Mapping[int, DeadLetterInfo], wall_minus_log_ms: int) -> None:
-        """Write all columns except the bodies into a response.
-
-        `facts` has the dead-letter metadata by delivery position. `wall_minus_log_ms` converts log time to wall time.
-        """
+    def fill(self, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
+        """Write all columns except the bodies into a response."""
         response.ids.extend(self.positions)
         response.counts.extend(self.counts)
         response.sizes.extend(self.sizes)
-        response.published_ms.extend([at_ms + wall_minus_log_ms for at_ms in self.published_ms])
+        response.published_ms.extend(_convert(self.published_ms, to_wall))
         failures = [delivery.delivery_count for delivery in self.deliveries]
         if any(failures):
             response.failures.extend(failures)
@@ -79,20 +96,45 @@ class Columns:
             response.headers.extend(map(pb.Headers.FromString, self.headers))
             if len(self.headers) > 1:
                 response.header_numbers.extend(self.header_numbers)
-        if facts:
-            self._add_dead_letters(response, facts, wall_minus_log_ms)
+        if self.labels.count(self._plain) < len(self.labels):
+            self._add_labels(response)
+        if self.facts:
+            self._add_dead_letters(response, to_wall)
 
-    def _add_dead_letters(
-        self, response: pb.ConsumeResponse, facts: Mapping[int, DeadLetterInfo], wall_minus_log_ms: int
-    ) -> None:
+    def _add_labels(self, response: pb.ConsumeResponse) -> None:
+        labels, distinct = self.labels, dict.fromkeys(self.labels)
+        places: dict[tuple[str, str], int] = {}
+        numbers = {each: places.setdefault((each.routing_key, each.exchange), len(places)) for each in distinct}
+        if len(places) > 1 or (self._plain.routing_key, "") not in places:
+            for routing_key, exchange in places:
+                response.destinations.add(routing_key=routing_key, exchange=exchange)
+        if len(places) > 1:
+            response.destination_numbers.extend([numbers[each] for each in labels])
+        if any(each.priority for each in distinct):
+            response.priorities.extend([each.priority for each in labels])
+        if any(each.group for each in distinct):
+            response.groups.extend([each.group for each in labels])
+
+    def _add_dead_letters(self, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
         places: dict[DeadLetterInfo | None, int] = {}
-        numbers = [places.setdefault(facts.get(each.position), len(places)) for each in self.deliveries]
-        response.dead_letters.extend(show_dead_letter(each, wall_minus_log_ms) for each in places)
+        numbers = [places.setdefault(self.facts.get(each.position), len(places)) for each in self.deliveries]
+        response.dead_letters.extend(show_dead_letter(each, to_wall) for each in places)
         if len(places) > 1:
             response.dead_letter_numbers.extend(numbers)
 
 
-def show_dead_letter(facts: DeadLetterInfo | None, wall_minus_log_ms: int) -> pb.DeadLetter:
+def _convert(times_ms: Sequence[int], to_wall: ToWall) -> list[int]:
+    """Convert a column of log times. The rows of one entry share a time, which is converted once."""
+    converted: list[int] = []
+    last_ms, wall_ms = -1, 0
+    for at_ms in times_ms:
+        if at_ms != last_ms:
+            last_ms, wall_ms = at_ms, to_wall(at_ms)
+        converted.append(wall_ms)
+    return converted
+
+
+def show_dead_letter(facts: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLetter:
     """Convert dead-letter metadata to protobuf. The result is empty for a message that is not a dead letter."""
     if facts is None:
         return pb.DeadLetter()
@@ -100,6 +142,10 @@ def show_dead_letter(facts: DeadLetterInfo | None, wall_minus_log_ms: int) -> pb
         queue=facts.queue,
         reason=facts.reason,
         failures=facts.delivery_count,
-        first_failed_ms=facts.first_failed_ms and facts.first_failed_ms + wall_minus_log_ms,
-        last_failed_ms=facts.last_failed_ms and facts.last_failed_ms + wall_minus_log_ms,
+        first_failed_ms=facts.first_failed_ms and to_wall(facts.first_failed_ms),
+        last_failed_ms=facts.last_failed_ms and to_wall(facts.last_failed_ms),
+        deaths=(
+            pb.Death(queue=each.queue, reason=each.reason, count=each.count, at_ms=each.at_ms and to_wall(each.at_ms))
+            for each in facts.history()
+        ),
     )

@@ -273,6 +273,8 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.IDEMPOTENCY_CONFLICT: _text("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
     Reason.FRAME_MISSING: _frame_missing,
+    Reason.SKIPPED: _text("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
+    Reason.DELAY_TOO_LONG: _text("INVALID_ARGUMENT", "deliver_at_ms must be at most {2} ms from now, not {1} ms"),
     Reason.MESSAGE_NOT_FOUND: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.LEASE_LOST: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.USER_EXISTS: lambda _: user_exists(),

@@ -33,6 +33,7 @@ from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
 from sybline.api.preauth import UnauthenticatedServices
 from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
+from sybline.api.streams.unary import MESSAGING_SERVICE_NAME, build_messaging_service
 from sybline.api.waiters import LongCalls
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.process import open_files_max
@@ -45,6 +46,7 @@ _SERVICES: Final = (
     EXCHANGES_SERVICE_NAME,
     ACCOUNTS_SERVICE_NAME,
     STREAMS_SERVICE_NAME,
+    MESSAGING_SERVICE_NAME,
     BACKUPS_SERVICE_NAME,
 )
 _PORT_POLL_S: Final = 0.01
@@ -137,6 +139,7 @@ class ApiServer:
             parts.log.payload,
             parts.log.read_ahead,
             MessageIds(parts.cluster_id),
+            parts.machine,
             cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
         )
         self._long_calls = LongCalls(parts)
@@ -173,6 +176,7 @@ class ApiServer:
                     self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls.consumers
                 ),
                 self._streams,
+                build_messaging_service(self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls),
                 BackupsService(self._parts, self._gate, self._dispatcher, self._long_calls),
                 self._open_services(),
             )

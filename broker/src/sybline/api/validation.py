@@ -8,6 +8,9 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from google.protobuf.message import Message
+from google.protobuf.unknown_fields import UnknownFieldSet
+
 from sybline import limits
 from sybline.api.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.v1 import mq_pb2
@@ -29,6 +32,14 @@ def too_large(field: str, template: str, *values: int) -> CallError:
     """Return the error for an oversized request or message. The last value is the limit."""
     facts = {BYTES_MAX: values[-1]}
     return call_error("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, facts=facts)
+
+
+def check_known_fields(message: Message, field: str) -> None:
+    """Reject a message with a field of a later release, which protobuf would silently ignore."""
+    unknown = UnknownFieldSet(message)
+    if len(unknown):
+        text = "this member does not know field {} of {}: upgrade it, or leave the field out"
+        raise invalid(field, text, unknown[0].field_number, Word(message.DESCRIPTOR.name))
 
 
 # --- names ---
@@ -90,6 +101,11 @@ def check_user_name(name: str, *, field: str = "username") -> None:
         raise invalid(field, "username must consist of printable ASCII without space, ':', '/', '%' and ',': {}", name)
 
 
+def check_subscription(name: str) -> None:
+    """Check the name of a subscription, which may be empty."""
+    _check_bytes(name, "subscription", "subscription", limits.SUBSCRIPTION_BYTES_MAX)
+
+
 def check_password(password: str, *, what: str, field: str) -> None:
     """Check that a password is neither empty nor too long. `what` is its name in the text."""
     if not password:
@@ -115,9 +131,9 @@ def check_body(body: bytes, bytes_max: int) -> None:
     check_body_size(len(body), bytes_max)
 
 
-def check_body_size(size: int, bytes_max: int) -> None:
+def check_body_size(size: int, bytes_max: int, *, allows_empty: bool = False) -> None:
     """Like `check_body`, given only the size."""
-    if not size:
+    if not (size or allows_empty):
         raise invalid("data", "data must contain some information")
     if size > bytes_max:
         text = "message of {} bytes exceeds the limit of {} bytes"

@@ -29,6 +29,7 @@ from sybline.v1 import (
     accounts_pb2_grpc,
     admin_pb2_grpc,
     exchanges_pb2_grpc,
+    messaging_pb2_grpc,
     mq_pb2,
     mq_pb2_grpc,
     queues_pb2_grpc,
@@ -436,6 +437,7 @@ class _Member:
         self._admin = admin_pb2_grpc.AdminStub(channel)  # type: ignore[no-untyped-call]  # generated
         self._by_subject = {
             "Accounts": accounts_pb2_grpc.AccountsStub(channel),  # type: ignore[no-untyped-call]  # generated
+            "Messaging": messaging_pb2_grpc.MessagingStub(channel),  # type: ignore[no-untyped-call]  # generated
             "Exchanges": exchanges_pb2_grpc.ExchangesStub(channel),  # type: ignore[no-untyped-call]  # generated
             "Queues": queues_pb2_grpc.QueuesStub(channel),  # type: ignore[no-untyped-call]  # generated
         }

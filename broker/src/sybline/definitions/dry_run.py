@@ -98,7 +98,10 @@ class _Copy:
         gate = Gate(parts)
         self._dispatcher = Dispatcher(parts, gate)
         build_admin_services(
-            parts, gate, self._dispatcher, BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""))
+            parts,
+            gate,
+            self._dispatcher,
+            BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""), parts.machine),
         )
         self._log.apply(RaiseVersion(versions.KNOWN))
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))

@@ -12,7 +12,7 @@ from typing import Final
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import Batcher, OnOutcome, Outcome, forward
-from sybline.delivery.scheduler import LeaseScheduler
+from sybline.delivery.scheduler import LeaseScheduler, ready_runs
 from sybline.errors import SyblineError
 from sybline.replication.interface import Add, ReplicatedLog
 from sybline.state_machine import versions
@@ -34,6 +34,10 @@ from sybline.state_machine.replies import AnyReply
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
 _PUBLISH_OVERHEAD_BYTES: Final = 128
+_MARKS_BYTES: Final = 32  # The encoded marks of a run, without the group.
+# In half units of a batch's weight: what a run's marks, and routing a key through an exchange, add to applying it.
+_MARKS_WEIGHT: Final = 2
+_EXCHANGE_WEIGHT: Final = 2
 # The member is busy while it has this many consumers, and they submit this many commands in each period.
 _BUSY_CONSUMERS: Final = 5
 _BUSY_COMMANDS: Final = 50
@@ -50,7 +54,7 @@ class Multiplexer:
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
-        self._queues_of: dict[str, tuple[str, ...]] = {}  # The routing keys that were published to since the flush.
+        self._queues_of: dict[tuple[str, str], tuple[str, ...]] = {}  # By routing key and exchange, since the flush.
         self._deferred: list[Callable[[], None]] = []
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
@@ -71,16 +75,20 @@ class Multiplexer:
         if self._waits_for_version(command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
-        for run in command.runs:
-            key = command.routing_keys[run.key_number]
-            queues = self._queues_of.get(key)
-            if queues is None:
-                queues = self._queues_of[key] = self._machine().queues_of(key) or ()
-            weight += len(queues)
-            self.scheduler.expect(queues, run.count)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
         if type(command) is EnqueueFrame:
             size += len(command.sizes) + sum(map(len, command.headers.sets))
+            if command.exchanges or command.marks:
+                weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)
+                size += sum([_MARKS_BYTES + len(each.group) for each in command.marks])
+                size += sum(map(len, command.exchanges))
+        for destination, messages in ready_runs(command):
+            queues = self._queues_of.get(destination)
+            if queues is None:
+                queues = self._queues_of[destination] = self._machine().queues_of(*destination) or ()
+            weight += len(queues)
+            if messages:
+                self.scheduler.expect(queues, messages)
         self._publishes.add(command, on_outcome, deadline_s, weight // 2, size)
         self.request_flush()
 

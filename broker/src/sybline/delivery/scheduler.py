@@ -24,13 +24,31 @@ from sybline.state_machine.commands import (
     ConsumerCommand,
     Enqueue,
     EnqueueBatch,
+    EnqueueFrame,
 )
+from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import CheckedOut, Reason, Rejected
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
+
+
+def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
+    """Return the routing key and exchange of each run, and how many of its messages are ready at once.
+
+    Raises:
+        IndexError: the command is malformed.
+    """
+    keys = command.routing_keys
+    if type(command) is not EnqueueFrame or not (command.exchanges or command.marks):
+        return [((keys[run.key_number], ""), run.count) for run in command.runs]
+    exchanges = exchanges_of(command)
+    return [
+        ((keys[run.key_number], exchanges[run.key_number]), 0 if marks.delay_ms or marks.deliver_at_ms else run.count)
+        for run, marks in zip(command.runs, marks_of(command), strict=False)
+    ]
 
 
 class Taker(Protocol):
@@ -191,19 +209,21 @@ class LeaseScheduler:
         """Count what another caller's command publishes or leases ahead of the next flush."""
         if not self._demands:
             return
-        published: dict[str, int] = {}
+        published: dict[tuple[str, str], int] = {}
         for each in command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else (command,):
             if isinstance(each, Enqueue):
-                keys = each.routing_keys
-                for run in each.runs:
-                    if 0 <= run.key_number < len(keys):  # A peer's command is not validated yet.
-                        key = keys[run.key_number]
-                        published[key] = published.get(key, 0) + run.count
+                try:
+                    runs = ready_runs(each)
+                except IndexError:  # A peer's command is not validated yet. Apply rejects a malformed one.
+                    continue
+                for destination, messages in runs:
+                    published[destination] = published.get(destination, 0) + messages
             elif type(each) is Checkout:
                 self.expect((each.queue,), -each.amount)
         machine = self._machine()
-        for key, messages in published.items():
-            self.expect(machine.queues_of(key) or (), messages)
+        for destination, messages in published.items():
+            if messages:
+                self.expect(machine.queues_of(*destination) or (), messages)
 
     # --- leasing ---
     def distribute(self) -> None:

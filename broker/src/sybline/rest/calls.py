@@ -18,7 +18,7 @@ from sybline.api.errors import BYTES_MAX, CallError, call_error
 from sybline.api.validation import too_large
 from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
-from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, mq_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, mq_pb2, queues_pb2
 
 Build = Callable[[bytes], bytes]  # Converts an HTTP body to an encoded protobuf request.
 STATUSES: Final = {
@@ -40,9 +40,10 @@ _BEFORE_JSON: Final = b"\xef\xbb\xbf \t\r\n"  # A byte order mark and whitespace
 _TOO_LARGE_STATUS: Final = 413
 _ESCAPE_BYTES: Final = len(r"\u0000")  # The longest JSON encoding of one byte of text.
 AFTER_RESPONSE: Final = "sybline.after_response"  # The ASGI scope has an ExitStack that closes once it is sent.
-_FETCH: Final = "/MQ.MQEndpoints/GetMessages"
+_FETCHES: Final = ("/MQ.MQEndpoints/GetMessages", "/sybline.v1.Messaging/FetchMessages")
 SERVICES: Final = {
     "Messages": mq_pb2.DESCRIPTOR.services_by_name["MQEndpoints"],
+    "Messaging": messaging_pb2.DESCRIPTOR.services_by_name["Messaging"],
     "Queues": queues_pb2.DESCRIPTOR.services_by_name["Queues"],
     "Exchanges": exchanges_pb2.DESCRIPTOR.services_by_name["Exchanges"],
     "Accounts": accounts_pb2.DESCRIPTOR.services_by_name["Accounts"],
@@ -102,10 +103,10 @@ class HttpCall(HttpContext):
             CallError: The call failed.
         """
         try:
-            response = await (self._fetch(dispatch) if path == _FETCH else dispatch(path, self))
+            response = await (self._fetch(dispatch, path) if path in _FETCHES else dispatch(path, self))
         finally:
             # The response of a fetch takes memory until the client has read it.
-            after_response = self.request.scope.get(AFTER_RESPONSE) if path == _FETCH else None
+            after_response = self.request.scope.get(AFTER_RESPONSE) if path in _FETCHES else None
             for done in self._done:
                 if after_response is None:
                     done(self)
@@ -115,13 +116,13 @@ class HttpCall(HttpContext):
             raise response
         return response
 
-    async def _fetch(self, dispatch: Dispatch) -> bytes | CallError:
+    async def _fetch(self, dispatch: Dispatch, path: str) -> bytes | CallError:
         """Execute a fetch, and cancel it if the client disconnects (L-2). Other calls always run to completion."""
         try:
             async with asyncio.timeout(None) as scope:
                 watching = asyncio.create_task(self._cancel_on_disconnect(scope))
                 try:
-                    response = await dispatch(_FETCH, self)
+                    response = await dispatch(path, self)
                 finally:
                     watching.cancel()
         except TimeoutError:

@@ -4,6 +4,7 @@ A batch has the same effect as its commands applied one after the other, and eac
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import Final, TypeAlias
 
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from sybline.state_machine.access import authenticate
 from sybline.state_machine.accounts.login import record_use
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, Enqueue, EnqueueBatch, EnqueueFrame, EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
+from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.parts import count_messages
 from sybline.state_machine.queues.publishing import action_of, check_key
@@ -122,18 +124,31 @@ def count_published(command: AnyCommand) -> int:
 
 
 def messages_of(command: AnyCommand) -> Enqueue | None:
-    """Return the messages of a log entry as one publish, or None if it has none. It is for reading, not applying."""
+    """Return the messages of a log entry as one publish, or None if it has none.
+
+    It is for reading, not applying: its routing keys may repeat.
+    """
     if not isinstance(command, EnqueueBatch):
         return command if isinstance(command, Enqueue) else None
     publishes = command.commands
-    keys: dict[str, int] = {}
-    runs = [
-        EnqueueRun(keys.setdefault(each.routing_keys[run.key_number], len(keys)), run.count, run.size_bytes)
-        for each in publishes
-        for run in each.runs
-    ]
     frames = [each for each in publishes if isinstance(each, EnqueueFrame)]
+    has_exchanges = any(each.exchanges for each in frames)
+    keys: list[str] = []
+    runs: list[EnqueueRun] = []
+    numbers: dict[tuple[object, ...], int] = {}  # Where the keys of a publish begin. Most publishes have the same.
+    exchanges: list[str] = []
+    for each in publishes:
+        destinations = (each.routing_keys, exchanges_of(each)) if has_exchanges else each.routing_keys
+        base = numbers.get(destinations)
+        if base is None:
+            base = numbers[destinations] = len(keys)
+            keys += each.routing_keys
+            exchanges += exchanges_of(each) if has_exchanges else ()
+        runs += (
+            [EnqueueRun(base + run.key_number, run.count, run.size_bytes) for run in each.runs] if base else each.runs
+        )
     has_headers = any(each.headers.sets for each in frames)
+    has_marks = any(each.marks for each in frames)
     return EnqueueFrame(
         publishes[0].caller,
         tuple(keys),
@@ -141,6 +156,8 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         memoryview(b"".join([each.bodies for each in publishes])),
         headers=join_headers(_header_rows(publishes)) if has_headers else NO_HEADERS,
         sizes=b"".join([each.sizes for each in frames]),
+        exchanges=tuple(exchanges),
+        marks=tuple(chain.from_iterable(map(marks_of, publishes))) if has_marks else (),
     )
 
 

@@ -21,7 +21,16 @@ from sybline.telemetry.member_metrics import MetricsSource, write_clients, write
 from sybline.telemetry.queue_metrics import QueueTable
 from sybline.telemetry.settings_metrics import SettingsSource, write_settings
 from sybline.telemetry.tls_metrics import TlsSource, write_tls
-from sybline.v1 import accounts_pb2, admin_pb2, backups_pb2, exchanges_pb2, mq_pb2, queues_pb2, streams_pb2
+from sybline.v1 import (
+    accounts_pb2,
+    admin_pb2,
+    backups_pb2,
+    exchanges_pb2,
+    messaging_pb2,
+    mq_pb2,
+    queues_pb2,
+    streams_pb2,
+)
 
 _FSYNC_BOUNDS_S: Final = (
     *(0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005),
@@ -154,7 +163,7 @@ class Metrics:
 
 def _list_methods() -> Iterator[tuple[str, str, bool]]:
     """Yield service and name of each gRPC method, and whether it streams in both directions."""
-    for file in (mq_pb2, streams_pb2, admin_pb2, queues_pb2, exchanges_pb2, accounts_pb2, backups_pb2):
+    for file in (mq_pb2, streams_pb2, messaging_pb2, admin_pb2, queues_pb2, exchanges_pb2, accounts_pb2, backups_pb2):
         for service in file.DESCRIPTOR.services_by_name.values():
             for name, method in service.methods_by_name.items():
                 yield service.full_name, name, bool(method.client_streaming and method.server_streaming)

@@ -39,7 +39,7 @@ class MemoryMember(Channel):
         parts = build_in_memory_context(log, clock, self._hasher, _NoSettings())
         gate = Gate(parts)
         dispatcher = Dispatcher(parts, gate)
-        bodies = BodyReader(log.payload, log.read_ahead, MessageIds(parts.cluster_id))
+        bodies = BodyReader(log.payload, log.read_ahead, MessageIds(parts.cluster_id), parts.machine)
         long_calls = LongCalls(parts)
         self._services = (
             build_mq_service(parts, gate, dispatcher, bodies, long_calls),

@@ -13,8 +13,12 @@ import pytest
 
 from sybline import limits
 from sybline.errors import FailStop
+from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointDistance
+from sybline.state_machine import versions
+from sybline.state_machine.commands import EnqueueFrame, EnqueueRun, Marks, RaiseVersion
+from sybline.state_machine.labels import Label, LabelRows
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import Needs
 from sybline.storage.cold.cold_store import JOIN_FILES
@@ -23,7 +27,7 @@ from sybline.storage.journal import CorruptData, Journal, JournalOptions
 from sybline.util.binary import KEYS, NUMBERS
 from tests.simulation.disk import Faults, SimulatedDisk, SimulatedFile
 from tests.support.journal_model import ROOT
-from tests.support.lone_broker import LoneBroker
+from tests.support.lone_broker import CALLER, PER_ENTRY, QUEUE, LoneBroker
 
 GENERATION = Path("/data/group-0/gen-0000000001")
 OPTIONS = JournalOptions(segment_bytes=4096, recent_bytes=0, margin_entries=4, margin_bytes=4096)
@@ -399,3 +403,23 @@ def test_a_rewrite_that_finds_the_disk_full_keeps_what_was_and_works_later(seed:
     settled_down(broker)
     require_bodies(broker, stuck)
     assert broker.journal.cold.tier.total_bytes < 3 * len(stuck) * (BODY_BYTES + 150)
+
+
+def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None:
+    broker = broker_on()
+    broker.apply(RaiseVersion(versions.KNOWN))
+    runs = (EnqueueRun(0, 1, 0), EnqueueRun(0, 1, 3_000))
+    command = EnqueueFrame(CALLER, (QUEUE,), runs, memoryview(bytes(3_000)), marks=(Marks(priority=7), Marks()))
+    empty = []
+    for _ in range(6):
+        broker.apply(command)
+        first, second = broker.fetch(2)
+        broker.settle([second])
+        empty.append(first)
+    settled_down(broker)
+    assert broker.journal.cold.rewrites
+    broker.restart()
+    for position in empty:
+        entry = broker.journal.stored(position // PER_ENTRY)
+        assert LabelRows(codec.decode_command(entry.payload)).of(0) == Label(QUEUE, priority=7)
+    assert len(broker.journal.stored(empty[0] // PER_ENTRY).payload) < 200

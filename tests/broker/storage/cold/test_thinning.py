@@ -2,13 +2,27 @@
 
 from collections.abc import Iterable
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sybline.api.bodies import EntryBodies
 from sybline.replication.calls import codec
-from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, Tick, plain_runs
+from sybline.state_machine import versions
+from sybline.state_machine.batches import messages_of
+from sybline.state_machine.commands import (
+    NO_MARKS,
+    Caller,
+    Enqueue,
+    EnqueueBatch,
+    EnqueueFrame,
+    EnqueueRun,
+    Marks,
+    Tick,
+    plain_runs,
+)
 from sybline.state_machine.headers import join_headers
+from sybline.state_machine.labels import Label
 from sybline.storage.log.records import Packer, unpack
 from tests.support.replicas import batch, frame
 
@@ -99,6 +113,59 @@ def test_a_body_that_was_removed_is_never_replaced_by_another_one(messages: list
     stored = EntryBodies(command)
     assert found(stored, 0, len(messages), 2) == [messages[number] for number in kept]
     assert found(stored, 0, len(messages), 1) == []
+
+
+LABELS = st.builds(
+    Label, st.sampled_from(("a", "b", "")), st.sampled_from(("", "x")), st.integers(0, 1), st.sampled_from(("", "g"))
+)
+Published = tuple[Label, bytes, bytes]  # with headers and body
+
+
+def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
+    marks = Marks(delay_ms=5 * label.priority, priority=label.priority, group=label.group)
+    return EnqueueFrame(
+        CALLER,
+        ("unused", label.routing_key),
+        (EnqueueRun(1, 1, len(body)),),
+        memoryview(body),
+        headers=join_headers([(1, headers)]),
+        exchanges=("", label.exchange) if label.exchange else (),
+        marks=(marks,) if marks != NO_MARKS or not body else (),
+    )
+
+
+def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]:
+    command = messages_of(codec.decode_command(payload))
+    assert command is not None
+    stored = EntryBodies(command)
+    return {
+        number: (stored.labels.of(number), next(stored.headers.of(number, 1))[1], body)
+        for number, (_, _, sent) in enumerate(messages)
+        for body in found(stored, number, 1, len(sent))
+    }
+
+
+@settings(deadline=None)
+@given(
+    st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
+    st.data(),
+)
+def test_needed_messages_keep_their_labels_and_an_empty_body_differs_from_a_removed_one(
+    messages: list[Published], data: st.DataObject
+) -> None:
+    payload = codec.encode_request(3, 4, 5, EnqueueBatch(tuple(publish_of(*each) for each in messages)))
+    kept = list(range(len(messages)))
+    assert read_back(payload, messages) == dict(enumerate(messages))
+    for _ in range(2):
+        kept = sorted(data.draw(st.sets(st.sampled_from(kept), min_size=1)))
+        payload = codec.thin(payload, runs_of(kept))
+        assert read_back(payload, messages) == {number: messages[number] for number in kept}
+
+
+@pytest.mark.parametrize(("by_stream", "version"), [(False, 1), (True, 2)])
+def test_a_thinned_entry_is_readable_by_the_members_that_could_read_it_whole(by_stream: bool, version: int) -> None:
+    thinned = codec.thin(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
+    assert versions.needed_by(codec.decode_command(thinned)) <= version
 
 
 def test_an_entry_that_is_needed_whole_stays_as_it_is() -> None:

@@ -16,9 +16,11 @@ from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.error_mapping import queue_not_found, rejection_error
 from sybline.api.gate import Gate
 from sybline.api.validation import check_idempotency_key, check_queue_name, invalid
+from sybline.api.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
-from sybline.state_machine.queues.peeking import DELAYED, LEASED, PARKED, READY, Peeked
+from sybline.state_machine.labels import Label
+from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Peeked
 from sybline.state_machine.replies import Delivery, Moved, Rejected
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2
@@ -28,6 +30,8 @@ _STATES: Final = {
     LEASED: pb.MESSAGE_STATE_LEASED,
     DELAYED: pb.MESSAGE_STATE_DELAYED,
     PARKED: pb.MESSAGE_STATE_WAITING,
+    SCHEDULED: pb.MESSAGE_STATE_SCHEDULED,
+    BLOCKED: pb.MESSAGE_STATE_BLOCKED,
 }
 _PEEK_PAGE_SIZE: Final = 20  # The default page size.
 _IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # Per call.
@@ -43,7 +47,7 @@ class MessageAdministration:
     def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader) -> None:
         self._log = parts.log
         self._machine = parts.machine
-        self._clock = parts.clock
+        self._parts = parts
         self._gate = gate
         self._bodies = bodies
 
@@ -67,11 +71,11 @@ class MessageAdministration:
         found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
         page = _fitting(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
-        contents = await self._read(call, page)
+        contents = await self._read(call, request.name, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
-            body, headers = contents.get(each.position, (b"", b""))
-            message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers)
+            body, headers, label = contents.get(each.position, (b"", b"", Label("")))
+            message = self._show(each, body[request.body_offset : request.body_offset + body_bytes_max], headers, label)
             message.body_offset = request.body_offset
             size += message.ByteSize()
             if response.messages and size > _RESPONSE_BYTES_MAX:
@@ -81,20 +85,20 @@ class MessageAdministration:
             response.next = page[len(response.messages) - 1].key
         return response.SerializeToString()
 
-    async def _read(self, call: Call, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes]]:
-        """Return bodies and headers by position, skipping messages that have left the queue in the meantime."""
+    async def _read(self, call: Call, queue: str, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes, Label]]:
+        """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
         deliveries = [
             Delivery(each.position, 1, each.size_bytes, each.delivery_count, each.acquired_count) for each in page
         ]
-        contents: dict[int, tuple[bytes, bytes]] = {}
-        async for columns in self._bodies.read_columns(deliveries, within_s=call.remaining_s()):
+        contents: dict[int, tuple[bytes, bytes, Label]] = {}
+        async for columns in self._bodies.read_columns(queue, deliveries, {}, within_s=call.remaining_s()):
             sets = list(columns.headers)
             headers = (sets[number] for number in columns.header_numbers)
-            contents.update(zip(columns.positions, zip(map(bytes, columns.bodies), headers, strict=True), strict=True))
+            rows = zip(map(bytes, columns.bodies), headers, columns.labels, strict=True)
+            contents.update(zip(columns.positions, rows, strict=True))
         return contents
 
-    def _show(self, peeked: Peeked, body: bytes, headers: bytes) -> pb.StoredMessage:
-        wall_minus_log_ms = self._clock.wall_ms() - self._log.now_ms()
+    def _show(self, peeked: Peeked, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
         return pb.StoredMessage(
             id=peeked.position,
             state=_STATES[peeked.state],
@@ -103,8 +107,13 @@ class MessageAdministration:
             failures=peeked.delivery_count,
             age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
             headers=streams_pb2.Headers.FromString(headers) if headers else None,
-            dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_minus_log_ms),
+            dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_time(self._parts)),
             session=peeked.holder.hex(),
+            destination=streams_pb2.Destination(exchange=label.exchange, routing_key=label.routing_key),
+            priority=label.priority,
+            group=label.group,
+            ready_at_ms=peeked.ready_at_ms,
+            expires_at_ms=peeked.expires_at_ms,
         )
 
     # --- changes ---

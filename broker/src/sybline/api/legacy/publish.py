@@ -7,18 +7,17 @@ import asyncio
 from collections.abc import Sequence
 
 from sybline import limits
-from sybline.api.backpressure import find_publish_blocker
 from sybline.api.call import IDEMPOTENCY_KEY, Call
 from sybline.api.context import ApiContext
 from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
 from sybline.api.dispatch import OK_STATUS
 from sybline.api.error_mapping import rejection_error
 from sybline.api.gate import Gate
+from sybline.api.publishing import store_publish
 from sybline.api.validation import check_batch_count, check_idempotency_key, check_message
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Enqueue
 from sybline.state_machine.queues.publishing import check_run_count
-from sybline.state_machine.replies import Rejected
 from sybline.v1 import mq_pb2
 
 
@@ -26,8 +25,7 @@ class PublishMethods:
     """The publish methods."""
 
     def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._log = parts.log
-        self._machine = parts.machine
+        self._parts = parts
         self._body_bytes_max = parts.body_bytes_max
         self._gate = gate
 
@@ -74,23 +72,5 @@ class PublishMethods:
             key or "",
             b"" if key is None else content_digest(content),
         )
-        blocker = find_publish_blocker(self._log)
-        if blocker is None:
-            await self._gate.execute(call, command)
-        elif not await self._is_duplicate(call, command):
-            raise blocker
+        await store_publish(self._parts, self._gate, call, command)
         return OK_STATUS
-
-    async def _is_duplicate(self, call: Call, command: Enqueue) -> bool:
-        """Return whether the command duplicates a stored one. A duplicate succeeds even under backpressure (P-1).
-
-        Raises:
-            CallError: its idempotency key was used for other content.
-        """
-        if not command.idempotency_key:
-            return False
-        await self._gate.catch_up(call)
-        reply = self._machine().reply_to_duplicate(command)
-        if isinstance(reply, Rejected):
-            raise rejection_error(reply)
-        return reply is not None

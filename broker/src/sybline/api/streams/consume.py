@@ -19,7 +19,8 @@ from sybline.api.error_mapping import rejection_error
 from sybline.api.gate import Gate
 from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.preauth import read_request
-from sybline.api.validation import check_queue_name, invalid
+from sybline.api.validation import check_known_fields, check_queue_name, check_subscription, invalid
+from sybline.api.wall_time import wall_time
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer
 from sybline.delivery.consumers import Consumers
@@ -82,9 +83,11 @@ class ConsumeStream:
             CallError, SyblineError: the stream cannot continue.
         """
         first = _parse(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
+        check_known_fields(first, "request")
         check_queue_name(first.queue, field="queue")
+        check_subscription(first.subscription)
         await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
-        consumer = await self._consumers.open(self._call.caller, first.queue, self._writer.wake)
+        consumer = await self._consumers.open(self._call.caller, first.queue, self._writer.wake, first.subscription)
         if isinstance(consumer, Rejected):
             raise rejection_error(consumer)
         self._consumer = consumer
@@ -238,14 +241,14 @@ class ConsumeStream:
             reservation.release()
 
     async def _send(self, deliveries: Sequence[Delivery]) -> None:
-        parts, response = self._parts, self._begin_response()
+        parts, queue, response = self._parts, self._consumer.queue, self._begin_response()
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
-        deliveries, facts = parts.machine().dead_letters(self._consumer.queue, deliveries)
-        async for columns in self._bodies.read_columns(deliveries, within_s=DISK_S):
+        deliveries, facts = parts.machine().dead_letters(queue, deliveries)
+        async for columns in self._bodies.read_columns(queue, deliveries, facts, within_s=DISK_S):
             missing -= sum(columns.counts)
             body_bytes += sum(map(len, columns.bodies))
-            columns.fill(response, facts, parts.clock.wall_ms() - parts.log.now_ms())
+            columns.fill(response, wall_time(parts))
             await self._call.context.write(_BODIES.encode(response, columns.bodies))
             response = pb.ConsumeResponse()
         self._consumer.sent(body_bytes, missing)

@@ -8,7 +8,6 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from contextlib import ExitStack
-from itertools import accumulate
 from typing import Final
 
 import grpc
@@ -21,12 +20,13 @@ from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
 from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
+from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
 from sybline.api.validation import invalid
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import EnqueueFrame
-from sybline.state_machine.replies import AnyReply, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.replies import PartlyEnqueued, Reason, Rejected
 from sybline.util.binary import encode_varint
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome
@@ -62,33 +62,14 @@ class _Frame:
             self._reservation.release()
         self._confirmer.wake()
 
-    def refusals(self, reply: AnyReply) -> list[RejectedMessages]:
-        """Return all rejected messages, in order."""
-        if not isinstance(reply, PartlyEnqueued):
-            return self.refused
-        reasons = {each.key_number: rejection_error(each.refused) for each in reply.keys}
-        stored = {each.key_number: each.stored for each in reply.keys}
-        firsts = accumulate((row.count for row in self.rows), initial=self.first)
-        known = {each.first for each in self.refused}
-        found = []
-        for first, row in zip(firsts, self.rows, strict=False):
-            number = row.key_number
-            if number not in reasons or first in known:
-                continue
-            here = min(stored[number], row.count)
-            stored[number] -= here
-            if here < row.count:
-                found.append(RejectedMessages(first + here, row.count - here, reasons[number]))
-        return sorted([*self.refused, *found], key=lambda each: each.first)
-
 
 class PublishStream:
     """One open stream."""
 
     def __init__(self, parts: ApiContext, multiplexer: Multiplexer, call: Call) -> None:
+        self._parts = parts
         self._log = parts.log
         self._multiplexer = multiplexer
-        self._body_bytes_max = parts.body_bytes_max
         self._replicating = parts.in_flight.replicating
         self._frames_bytes_max = parts.in_flight.budget.stream_bytes
         self._call = call
@@ -162,7 +143,7 @@ class PublishStream:
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
             )
         first = self._check_numbers(request)
-        content = read_frame(request, memoryview(data)[start:end], first, self._body_bytes_max)
+        content = read_frame(request, memoryview(data)[start:end], first, self._parts)
         frame = _Frame(first, content, len(raw), self._confirmer, reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
@@ -176,6 +157,8 @@ class PublishStream:
             after=first - 1,
             headers=content.headers,
             sizes=content.own_sizes,
+            exchanges=content.exchanges,
+            marks=content.marks,
         )
         self._last = frame.last
         self._frames.append(frame)
@@ -197,6 +180,7 @@ class PublishStream:
         frames = self._frames
         while frames or not self._is_read:
             rejected: list[RejectedMessages] = []
+            skipped: list[SkippedMessages] = []
             confirmed = 0
             while frames and (outcome := frames[0].outcome) is not None:
                 if isinstance(outcome, Rejected | SyblineError):
@@ -205,12 +189,15 @@ class PublishStream:
                     raise self._error_for(outcome)
                 frame = frames.popleft()
                 self._frames_bytes -= frame.bytes
-                rejected += frame.refusals(outcome)
+                if type(outcome) is PartlyEnqueued:
+                    frame.refused, skips = find_unstored(outcome, frame.first, frame.rows, frame.refused)
+                    skipped += skips
+                rejected += frame.refused
                 confirmed = frame.last
             if confirmed:
                 self._confirmed = confirmed
                 self._reader.wake()
-                await self._call.context.write(_encode(confirmed, rejected))
+                await self._call.context.write(_encode(confirmed, rejected, skipped))
             else:
                 await self._confirmer.wait()
 
@@ -228,15 +215,16 @@ class PublishStream:
 
 def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     """Return whether a frame holds exactly one message, in which case the body limit replaces the frame limit."""
-    if len(request.sizes) != 1 or len(request.routing_keys) != 1:
+    if len(request.sizes) != 1 or len(request.routing_keys) + len(request.destinations) != 1:
         return False
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode(confirmed: int, rejected: Sequence[RejectedMessages]) -> bytes:
-    if not rejected:
+def _encode(confirmed: int, rejected: Sequence[RejectedMessages], skipped: Sequence[SkippedMessages]) -> bytes:
+    if not (rejected or skipped):
         return _CONFIRMED_TAG + encode_varint(confirmed)
-    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, rejected)).SerializeToString()
+    skips = (pb.PublishSkip(sequence=each.first, count=each.messages, queue=each.queue) for each in skipped)
+    return pb.PublishResponse(confirmed=confirmed, refusals=map(_show, rejected), skips=skips).SerializeToString()
 
 
 def _show(rejected: RejectedMessages) -> pb.PublishRefusal:

@@ -5,7 +5,7 @@ is rejected individually (T-1), while inconsistent columns end the stream.
 """
 
 from array import array
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from itertools import accumulate, chain, groupby, repeat
 from operator import attrgetter, mul
 from typing import Final, NamedTuple
@@ -13,10 +13,13 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from sybline import limits
+from sybline.api.context import ApiContext
 from sybline.api.errors import CallError, strip_traceback
-from sybline.api.validation import check_body_size, invalid
-from sybline.state_machine.commands import EnqueueRun
+from sybline.api.streams.publish_options import RowOptions, has_options, read_destinations, read_options
+from sybline.api.validation import check_body_size, check_known_fields, invalid
+from sybline.state_machine.commands import NO_MARKS, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers
+from sybline.state_machine.labels import split_destinations
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.util.binary import NUMBERS, column_bytes
 from sybline.v1 import streams_pb2 as pb
@@ -24,6 +27,7 @@ from sybline.v1 import streams_pb2 as pb
 _ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.
 _key_number = attrgetter("key_number")
 _size_bytes = attrgetter("size_bytes")
+_NO_OPTIONS: Final = RowOptions([], {})
 ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
@@ -46,6 +50,8 @@ class FrameContent(Struct, frozen=True):
     own_sizes: bytes  # See `EnqueueFrame.sizes`.
     bodies: memoryview
     headers: HeaderColumns
+    exchanges: tuple[str, ...] = ()  # These two are as in `EnqueueFrame`.
+    marks: tuple[Marks, ...] = ()
 
 
 class _Headers(NamedTuple):
@@ -56,30 +62,51 @@ class _Headers(NamedTuple):
     numbers: Sequence[int]  # Each row's index into `sets`.
 
 
-def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, body_bytes_max: int) -> FrameContent:
+def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts: ApiContext) -> FrameContent:
     """Parse a frame whose first message has the sequence number `first`.
 
     Raises:
-        CallError: the columns are inconsistent.
+        CallError: the columns are inconsistent, or a field is unknown.
     """
-    keys = tuple(request.routing_keys[:])
+    check_known_fields(request, "frame")
     has_headers = request.headers or request.header_numbers
-    if not has_headers and _is_one_valid_message(request, keys, len(bodies), body_bytes_max):
-        rows = [EnqueueRun(0, 1, len(bodies))]
-        return FrameContent(keys, 1, rows, [], rows, b"", bodies, NO_HEADERS)
-    _check_keys(keys)
-    rows = _read_rows(request, len(bodies))
+    exchanges: tuple[str, ...] = ()
+    if request.destinations or has_options(request):
+        destinations = read_destinations(request)
+        keys, exchanges = split_destinations(destinations)
+        _check_keys(keys, exchanges, "destinations")
+        rows = _read_rows(request, len(keys), len(bodies))
+        options = read_options(request, destinations, list(map(_key_number, rows)), parts)
+    else:
+        keys = tuple(request.routing_keys[:])
+        if not has_headers and _is_one_valid_message(request, keys, len(bodies), parts.body_bytes_max):
+            rows = [EnqueueRun(0, 1, len(bodies))]
+            return FrameContent(keys, 1, rows, [], rows, b"", bodies, NO_HEADERS)
+        _check_keys(keys, exchanges, "routing_keys")
+        rows, options = _read_rows(request, len(keys), len(bodies)), _NO_OPTIONS
     headers = _read_headers(request, len(rows)) if has_headers else None
-    rejected = _find_invalid_messages(first, rows, headers, body_bytes_max)
+    sizes = [row.size_bytes for row in rows]
+    has_empty = not min(sizes)
+    largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
+    rejected: list[RejectedMessages] = []
+    if has_empty or largest > parts.body_bytes_max or options.errors or (headers is not None and headers.errors):
+        rejected = _find_invalid_messages(first, rows, headers, options.errors, parts)
     kept: Sequence[int] = range(len(rows))
-    runs = rows
+    valid = rows
     if rejected:
         kept = _kept_rows(first, rows, rejected)
-        runs, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
+        valid, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
     columns = NO_HEADERS
     if headers is not None:
         columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
-    return FrameContent(keys, sum([row.count for row in rows]), rows, rejected, *join_rows(runs), bodies, columns)
+    marks: tuple[Marks, ...] = ()
+    if has_empty or options.marks:
+        row_marks = [options.marks[at] for at in kept] if options.marks else [NO_MARKS] * len(valid)
+        runs, own_sizes, marks = _join_marked_rows(valid, row_marks)
+    else:
+        runs, own_sizes = join_rows(valid)
+    messages = sum([row.count for row in rows])
+    return FrameContent(keys, messages, rows, rejected, runs, own_sizes, bodies, columns, exchanges, marks)
 
 
 def _is_one_valid_message(request: pb.PublishRequest, keys: Sequence[str], size: int, body_bytes_max: int) -> bool:
@@ -89,24 +116,25 @@ def _is_one_valid_message(request: pb.PublishRequest, keys: Sequence[str], size:
     return request.sizes[:] == [size] and request.counts[:] in ([], [1]) and not request.key_numbers
 
 
-def _check_keys(keys: Sequence[str]) -> None:
+def _check_keys(keys: Sequence[str], exchanges: Sequence[str], field: str) -> None:
     """Reject keys that would take too much memory. The state machine rejects unknown keys individually."""
     if len(keys) > ROUTING_KEYS_MAX:
-        raise invalid("routing_keys", "frame of {} routing keys exceeds the limit of {}", len(keys), ROUTING_KEYS_MAX)
-    longest = max(map(len, keys), default=0)
-    if longest > limits.QUEUE_NAME_BYTES_MAX:
-        text = "routing key of {} characters exceeds the limit of {} bytes"
-        raise invalid("routing_keys", text, longest, limits.QUEUE_NAME_BYTES_MAX)
+        raise invalid(field, "frame of {} routing keys exceeds the limit of {}", len(keys), ROUTING_KEYS_MAX)
+    most = limits.QUEUE_NAME_BYTES_MAX
+    if (longest := max(map(len, keys), default=0)) > most:
+        raise invalid(field, "routing key of {} characters exceeds the limit of {} bytes", longest, most)
+    if exchanges and (longest := max(map(len, exchanges))) > most:
+        raise invalid(field, "exchange name of {} characters exceeds the limit of {} bytes", longest, most)
 
 
-def _read_rows(request: pb.PublishRequest, bodies_bytes: int) -> list[EnqueueRun]:
+def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list[EnqueueRun]:
     sizes = request.sizes[:]  # Copy to lists, because repeated reads of protobuf fields are slow.
     rows = len(sizes)
     numbers = request.key_numbers[:] or [0] * rows
     counts = request.counts[:] or [1] * rows
     if not rows or len(numbers) != rows or len(counts) != rows:
         raise invalid("sizes", "columns of {}, {} and {} rows do not fit", rows, len(numbers), len(counts))
-    if max(numbers) >= len(request.routing_keys):
+    if max(numbers) >= keys:
         raise invalid("key_numbers", "there is no routing key of number {}", max(numbers))
     if not min(counts):
         raise invalid("counts", "a row must have messages")
@@ -161,30 +189,29 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
 
 # --- rejected messages ---
 def _find_invalid_messages(
-    first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, body_bytes_max: int
+    first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, errors: Mapping[int, CallError], parts: ApiContext
 ) -> list[RejectedMessages]:
-    """Return the messages whose headers are malformed, and those that are empty or too large."""
-    sizes = [row.size_bytes for row in rows]
-    largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
-    if min(sizes) and largest <= body_bytes_max and (headers is None or not headers.errors):
-        return []
+    """Return the messages of the rows in `errors`, and those whose headers or size are invalid."""
+    allows_empty = parts.machine().version >= EnqueueFrame.fields_since["marks"]
     rejected = []
     for at, row in enumerate(rows):
-        error = _find_row_error(row.size_bytes, at, headers, body_bytes_max)
+        error = errors.get(at) or _find_row_error(row.size_bytes, at, headers, parts.body_bytes_max, allows_empty)
         if error is not None:
             rejected.append(RejectedMessages(first, row.count, error))
         first += row.count
     return rejected
 
 
-def _find_row_error(size: int, at: int, headers: _Headers | None, body_bytes_max: int) -> CallError | None:
-    if headers is not None and size:
+def _find_row_error(
+    size: int, at: int, headers: _Headers | None, body_bytes_max: int, allows_empty: bool
+) -> CallError | None:
+    if headers is not None and (size or allows_empty):
         number = headers.numbers[at]
         if number in headers.errors:
             return headers.errors[number]
         size += len(headers.sets[number])
     try:
-        check_body_size(size, body_bytes_max)
+        check_body_size(size, body_bytes_max, allows_empty=allows_empty)
     except CallError as error:
         return strip_traceback(error)
     return None
@@ -207,6 +234,29 @@ def _bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]
             parts.append(bodies[offset : offset + size])
         offset += size
     return memoryview(b"".join(parts))
+
+
+# --- runs ---
+def _join_marked_rows(
+    rows: Sequence[EnqueueRun], marks: Sequence[Marks]
+) -> tuple[list[EnqueueRun], bytes, tuple[Marks, ...]]:
+    """Like `join_rows`, and return the marks of each run, or none if the frame does not need state version 3.
+
+    Empty bodies get runs of their own, because in a run with own sizes, readers take the size 0 for a removed message.
+    """
+    runs: list[EnqueueRun] = []
+    run_marks: list[Marks] = []
+    own_sizes: list[bytes] = []
+    is_marked = False
+    for (shared, is_empty), group in groupby(
+        zip(rows, marks, strict=True), lambda row: (row[1], not row[0].size_bytes)
+    ):
+        joined, sizes = join_rows([row for row, _ in group])
+        runs += joined
+        run_marks += [shared] * len(joined)
+        own_sizes.append(sizes)
+        is_marked = is_marked or is_empty or shared != NO_MARKS
+    return runs, b"".join(own_sizes), tuple(run_marks) if is_marked else ()
 
 
 def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:

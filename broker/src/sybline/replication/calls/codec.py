@@ -15,8 +15,9 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from sybline.state_machine.batches import messages_of
-from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueFrame, EnqueueRun, plain_runs
+from sybline.state_machine.commands import NO_MARKS, AnyCommand, Enqueue, EnqueueFrame, EnqueueRun, Marks, plain_runs
 from sybline.state_machine.headers import HeaderRows, join_headers
+from sybline.state_machine.labels import REMOVED, Label, LabelRows, split_destinations
 from sybline.state_machine.versions import trimmed
 
 FORMAT_VERSION = 1
@@ -89,11 +90,11 @@ def _is_command(data: memoryview) -> bool:
 
 
 def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-    """Return the payload of a publish without unneeded bodies and headers, or None if nothing is needed.
+    """Return the payload of a publish without unneeded messages, or None if nothing is needed.
 
-    `live` has the number of the first message and the count of each needed run, in order. The messages keep their
-    numbers, because unneeded ones become runs of empty bodies. Fields that only `apply` needs are left out, because
-    this command is only read and never applied again.
+    `live` has the number of the first message and the count of each needed run, in order. These keep their numbers,
+    bodies, headers and labels, and the others become REMOVED runs. Fields that only `apply` needs are left out, because
+    this command is only read and never applied again. The result needs no later state version than the payload.
 
     Raises:
         UnknownFormat: the payload is not a command that this version knows.
@@ -101,40 +102,58 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
     command = messages_of(decode_command(payload))
     if command is None:
         return None
+    destinations: dict[tuple[str, str], int] = {}
     runs: list[EnqueueRun] = []
+    marks: list[Marks] = []
     bodies: list[memoryview] = []
     covered = 0  # number of messages in `runs`
-    for number, count, size, offset in _live_parts(command, live):
+    for number, count, size, offset, label in _live_parts(command, live):
         if number > covered:
-            runs.append(EnqueueRun(0, number - covered, 0))
-        runs.append(EnqueueRun(0, count, size))
+            runs.append(EnqueueRun(REMOVED, number - covered, 0))
+            marks.append(NO_MARKS)
+        key_number = destinations.setdefault((label.routing_key, label.exchange), len(destinations))
+        runs.append(EnqueueRun(key_number, count, size))
+        marks.append(Marks(priority=label.priority, group=label.group))
         bodies.append(command.bodies[offset : offset + count * size])
         covered = number + count
     if not runs:
         return None
-    if covered == sum(run.count for run in command.runs) and sum(map(len, bodies)) == len(command.bodies):
+    if _count_present(runs) == _count_present(command.runs):
         return payload
-    kept = Enqueue(command.caller, command.routing_keys[:1], tuple(runs), memoryview(b"".join(bodies)))
-    if isinstance(command, EnqueueFrame) and command.headers.sets:
-        headers = join_headers(_live_headers(HeaderRows(command.headers), runs))
-        kept = EnqueueFrame(kept.caller, kept.routing_keys, kept.runs, kept.bodies, headers=headers)
+    keys, exchanges = split_destinations(destinations)
+    kept = Enqueue(command.caller, keys, tuple(runs), memoryview(b"".join(bodies)))
+    if isinstance(command, EnqueueFrame) and (command.headers.sets or exchanges or command.marks):
+        kept = EnqueueFrame(
+            kept.caller,
+            keys,
+            kept.runs,
+            kept.bodies,
+            headers=join_headers(_live_headers(HeaderRows(command.headers), runs)),
+            exchanges=exchanges,
+            marks=tuple(marks) if command.marks else (),
+        )
     return payload[: _HEADER.size] + _encoder.encode(trimmed(kept))
 
 
+def _count_present(runs: Iterable[EnqueueRun]) -> int:
+    return sum(run.count for run in runs if run.key_number != REMOVED)
+
+
 def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tuple[int, bytes]]:
-    """Yield numbers of messages and their headers; none for messages without a body."""
+    """Yield numbers of messages and their headers; none for removed messages."""
     number = 0
     for run in runs:
-        if run.size_bytes:
-            yield from rows.of(number, run.count)
-        else:
+        if run.key_number == REMOVED:
             yield run.count, b""
+        else:
+            yield from rows.of(number, run.count)
         number += run.count
 
 
-def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int]]:
-    """Yield number, count, body size and offset of the needed messages, divided where the command's runs end."""
+def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
+    """Yield number, count, body size, offset and label of the needed messages, divided where the runs end."""
     first = offset = 0  # of the current run
+    labels = LabelRows(command)
     runs = iter(plain_runs(command))
     run = next(runs, None)
     for begin, count in live:
@@ -145,5 +164,6 @@ def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[t
                 run = next(runs, None)
                 continue
             part = min(end, first + run.count) - number
-            yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes
+            if (label := labels.of(number)) is not None:
+                yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes, label
             number += part

@@ -73,6 +73,9 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             return state.producers.reply_to(user, producer, command.sequence)
         if command.after != last:
             return Rejected(Reason.FRAME_MISSING, values=(last, command.after))
+    has_key = bool(command.idempotency_key and command.marks)  # Marks keep it from members that would ignore it (P-8).
+    if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
+        return earlier
     rejections = _reject_keys(state, command, parts)
 
     def change() -> AnyReply:
@@ -81,6 +84,8 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         if rejections or skips:
             _count_full_queues(state, command, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
+        if has_key and not rejections:
+            state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         if producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply

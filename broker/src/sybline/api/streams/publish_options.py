@@ -1,0 +1,106 @@
+"""Validates the destinations and the option columns of a publish frame, and converts the options to marks (F-1)."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.api.context import ApiContext
+from sybline.api.error_mapping import rejection_error
+from sybline.api.errors import CallError, Word, strip_traceback
+from sybline.api.validation import check_binding_key, check_known_fields, invalid
+from sybline.api.wall_time import wall_time
+from sybline.state_machine.commands import Marks
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.v1 import streams_pb2 as pb
+
+_COLUMNS: Final = ("delays_ms", "deliver_at_ms", "ttls_ms", "priorities", "groups")  # In the order of `Marks`.
+
+
+class RowOptions(NamedTuple):
+    """The marks of each row of a frame, and the errors of the rows with an invalid option or destination."""
+
+    marks: list[Marks]
+    errors: dict[int, CallError]  # Keyed by row.
+
+
+def has_options(request: pb.PublishRequest) -> bool:
+    """Return whether a frame has an option column."""
+    return bool(request.delays_ms or request.deliver_at_ms or request.ttls_ms or request.priorities or request.groups)
+
+
+def read_destinations(request: pb.PublishRequest) -> list[tuple[str, str]]:
+    """Return the routing key and the exchange of each destination.
+
+    Raises:
+        CallError: the frame has no destinations, or routing keys too, or a destination has an unknown field.
+    """
+    if not request.destinations:
+        column = next(name for name in _COLUMNS if getattr(request, name))
+        raise invalid("destinations", "a frame with {} must have destinations instead of routing_keys", Word(column))
+    if request.routing_keys:
+        raise invalid("destinations", "a frame must have either destinations or routing_keys, not both")
+    for each in request.destinations:
+        check_known_fields(each, "destinations")
+    return [(each.routing_key, each.exchange) for each in request.destinations]
+
+
+def read_options(
+    request: pb.PublishRequest, destinations: Sequence[tuple[str, str]], key_numbers: Sequence[int], parts: ApiContext
+) -> RowOptions:
+    """Return the options of a frame whose rows have these key numbers.
+
+    Raises:
+        CallError: the frame has too many rows, or a column has another length than the others.
+    """
+    invalid_keys = {number: error for number, each in enumerate(destinations) if (error := _destination_error(*each))}
+    errors = {at: invalid_keys[key] for at, key in enumerate(key_numbers) if key in invalid_keys}
+    if not has_options(request):
+        return RowOptions([], errors)
+    marks = _read_marks(request, len(key_numbers))
+    now_ms = wall_time(parts)(parts.log.now_ms())
+    invalid_marks = {each: error for each in set(marks) if (error := _marks_error(each, now_ms))}
+    if invalid_marks:
+        errors |= {at: invalid_marks[each] for at, each in enumerate(marks) if each in invalid_marks}
+    return RowOptions(marks, errors)
+
+
+def _read_marks(request: pb.PublishRequest, rows: int) -> list[Marks]:
+    if rows > limits.MARKED_ROWS_MAX:
+        text = "frame of {} rows with publish options exceeds the limit of {}"
+        raise invalid("sizes", text, rows, limits.MARKED_ROWS_MAX)
+    columns = []
+    for name, default in zip(_COLUMNS, Marks.__struct_defaults__, strict=True):
+        column = getattr(request, name)
+        if column and len(column) != rows:
+            raise invalid(name, "{} has {} rows, and sizes has {}", Word(name), len(column), rows)
+        columns.append(column[:] or [default] * rows)
+    return list(map(Marks, *columns))
+
+
+def _destination_error(routing_key: str, exchange: str) -> CallError | None:
+    """Return the error of a malformed key, which a fanout or topic exchange would route all the same."""
+    try:
+        if exchange:
+            check_binding_key(routing_key, field="routing_key")
+    except CallError as error:
+        return strip_traceback(error)
+    return None
+
+
+def _marks_error(marks: Marks, now_ms: int) -> CallError | None:
+    if marks.delay_ms and marks.deliver_at_ms:
+        return invalid("deliver_at_ms", "a message may have either delay_ms or deliver_at_ms, not both")
+    for option, value, most in (
+        ("delay_ms", marks.delay_ms, limits.DELAY_MS_MAX),
+        ("ttl_ms", marks.ttl_ms, limits.TTL_MS_MAX),
+        ("priority", marks.priority, limits.PRIORITY_MAX),
+    ):
+        if value > most:
+            return invalid(option, "{} must be from 0 to {}, not {}", Word(option), most, value)
+    # The state machine checks this too, but it would reject the other messages of the routing key with them.
+    if marks.deliver_at_ms - now_ms > limits.DELAY_MS_MAX:
+        values = (marks.deliver_at_ms - now_ms, limits.DELAY_MS_MAX)
+        return rejection_error(Rejected(Reason.DELAY_TOO_LONG, values=values))
+    if (size := len(marks.group.encode())) > limits.GROUP_BYTES_MAX:
+        return invalid("group", "group of {} bytes exceeds the limit of {} bytes", size, limits.GROUP_BYTES_MAX)
+    return None

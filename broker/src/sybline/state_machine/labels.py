@@ -1,0 +1,71 @@
+"""What consumers learn about how a message was published: its destination, priority and group.
+
+Like headers, labels stay in the log entry beside the bodies. Compaction keeps those of every live message.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, Marks
+
+# The key number of a run whose messages compaction has removed. Their size of 0 could also be that of an empty body.
+REMOVED: Final = -1
+
+
+class Label(Struct, frozen=True, gc=False):
+    """The destination, priority and group of a message, as published."""
+
+    routing_key: str
+    exchange: str = ""
+    priority: int = 0
+    group: str = ""
+
+
+def exchanges_of(command: Enqueue) -> tuple[str, ...]:
+    """Return the exchange of each routing key of a publish."""
+    return (isinstance(command, EnqueueFrame) and command.exchanges) or ("",) * len(command.routing_keys)
+
+
+def marks_of(command: Enqueue) -> tuple[Marks, ...]:
+    """Return the marks of each run of a publish."""
+    return (isinstance(command, EnqueueFrame) and command.marks) or (NO_MARKS,) * len(command.runs)
+
+
+class LabelRows:
+    """The labels of one entry, for finding that of a message."""
+
+    __slots__ = ("_firsts", "_labels", "only", "text_bytes")
+
+    def __init__(self, command: Enqueue) -> None:
+        self._firsts: list[int] = []
+        self._labels: list[Label | None] = []
+        keys, exchanges = command.routing_keys, exchanges_of(command)
+        self.text_bytes = sum(map(len, keys + exchanges))  # An estimate of the memory that the names take.
+        number, last_key, last_marks = 0, None, None
+        for run, marks in zip(command.runs, marks_of(command), strict=True):
+            key = run.key_number
+            if key != last_key or marks is not last_marks:
+                last_key, last_marks = key, marks
+                label = None if key == REMOVED else Label(keys[key], exchanges[key], marks.priority, marks.group)
+                self._firsts.append(number)
+                self._labels.append(label)
+                self.text_bytes += len(marks.group)
+            number += run.count
+        self.only = self._labels[0] if len(self._labels) == 1 else None  # If it is set, all messages have this label.
+
+    def __len__(self) -> int:
+        return len(self._labels)
+
+    def of(self, number: int) -> Label | None:
+        """Return the label of a message, or None if compaction has removed it."""
+        return self._labels[bisect_right(self._firsts, number) - 1]
+
+
+def split_destinations(destinations: Iterable[tuple[str, str]]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Convert (routing key, exchange) pairs to the fields `routing_keys` and `exchanges` of a frame."""
+    pairs = list(destinations)
+    exchanges = tuple([exchange for _, exchange in pairs])
+    return tuple([key for key, _ in pairs]), exchanges if any(exchanges) else ()

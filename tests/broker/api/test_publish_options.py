@@ -1,0 +1,150 @@
+"""Frames with exchanges, publish options and empty bodies: the commands that they become, and what is rejected."""
+
+from typing import Any
+
+import grpc
+import pytest
+
+from sybline import limits
+from sybline.api.streams.publish_frame import RejectedMessages
+from sybline.api.streams.publish_outcome import find_unstored
+from sybline.api.validation import invalid
+from sybline.delivery.scheduler import ready_runs
+from sybline.state_machine import versions
+from sybline.state_machine.commands import NO_MARKS, Caller, DeclareQueue, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.replies import KeyRejected, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.sizes import OWN_SIZES
+from sybline.v1 import streams_pb2 as pb
+from tests.support.api_server import Api
+from tests.support.client import Client
+from tests.support.streams import frame, publish_frame, routed_frame, stream
+
+pytestmark = pytest.mark.usefixtures("queue")
+UNKNOWN_FIELD = b"\xf8\x03\x01"  # Field 63.
+
+
+def last_frame(api: Api) -> EnqueueFrame:
+    return [each for each in api.log.proposed if isinstance(each, EnqueueFrame)][-1]
+
+
+def with_unknown_field(message: Any) -> Any:
+    message.MergeFromString(UNKNOWN_FIELD)
+    return message
+
+
+async def test_runs_end_where_options_change_and_empty_bodies_get_their_own(api: Api, client: Client) -> None:
+    bodies = (b"a", b"bb", b"", b"", b"ccc", b"ddd", b"eee")
+    request = routed_frame(1, *bodies, ttls_ms=[0, 0, 0, 0, 0, 9_000, 9_000], groups=[""] * 6 + ["g"])
+    assert not (await publish_frame(client, request)).refusals
+    command = last_frame(api)
+    assert [(run.count, run.size_bytes, marks) for run, marks in zip(command.runs, command.marks, strict=True)] == [
+        (2, OWN_SIZES | 1, NO_MARKS),
+        (2, 0, NO_MARKS),
+        (1, 3, NO_MARKS),
+        (1, 3, Marks(ttl_ms=9_000)),
+        (1, 3, Marks(ttl_ms=9_000, group="g")),
+    ]
+    assert tuple(body for _, body in await client.fetch("q")) == bodies
+
+
+async def test_only_a_frame_that_uses_a_feature_needs_state_version_3(api: Api, client: Client) -> None:
+    for request, version in (
+        (frame(1, b"x"), 2),
+        (routed_frame(2, b"x", delays_ms=[0], groups=[""]), 2),
+        (routed_frame(3, b"x", priorities=[256]), 2),  # Its only message is rejected.
+        (routed_frame(4, b"x", priorities=[1]), 3),
+        (routed_frame(5, b"x", to=[("events", "")]), 3),
+        (frame(6, b""), 3),
+    ):
+        await publish_frame(client, request)
+        assert versions.needed_by(last_frame(api)) == version, request
+
+
+async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Client) -> None:
+    furthest_ms = api.clock.wall_ms() + limits.DELAY_MS_MAX
+    request = routed_frame(
+        1,
+        *(b"%d" % number for number in range(1, 10)),
+        to=[("", "q"), ("events", "é" * 128)],
+        key_numbers=[0] * 7 + [1, 0],
+        delays_ms=[0, limits.DELAY_MS_MAX + 1, 1, 0, 0, 0, 0, 0, 0],
+        deliver_at_ms=[0, 0, 1, furthest_ms + 1, 0, 0, 0, 0, furthest_ms],
+        ttls_ms=[0, 0, 0, 0, 2**64 - 1, 0, 0, 0, limits.TTL_MS_MAX],
+        priorities=[0] * 5 + [256, 0, 0, 255],
+        groups=[""] * 6 + ["é" * 128, "", "g" * 255],
+    )
+    response = await publish_frame(client, request)
+    assert {each.code for each in response.refusals} == {"INVALID_ARGUMENT"}
+    assert {each.sequence: each.text for each in response.refusals} == {
+        2: "delay_ms must be from 0 to 2592000000, not 2592000001",
+        3: "a message may have either delay_ms or deliver_at_ms, not both",
+        4: "deliver_at_ms must be at most 2592000000 ms from now, not 2592000001 ms",
+        5: f"ttl_ms must be from 0 to 315360000000, not {2**64 - 1}",
+        6: "priority must be from 0 to 255, not 256",
+        7: "group of 256 bytes exceeds the limit of 255 bytes",
+        8: "routing key of 256 bytes exceeds the limit of 255 bytes",
+    }
+    assert [body for _, body in await client.fetch("q")] == [b"1"]
+    assert api.log.machine.queue("q").scheduled == 1
+
+
+async def test_an_inconsistent_frame_ends_the_stream(client: Client) -> None:
+    rows = limits.MARKED_ROWS_MAX + 1
+    nested = routed_frame(1, b"x")
+    with_unknown_field(nested.destinations[0])
+    unknown = "this member does not know field 63 of {}: upgrade it, or leave the field out"
+    for request, text in (
+        (frame(1, b"x", ttls_ms=[1]), "a frame with ttls_ms must have destinations instead of routing_keys"),
+        (frame(1, b"x", destinations=[{}]), "a frame must have either destinations or routing_keys, not both"),
+        (routed_frame(1, b"x", groups=["a", "b"]), "groups has 2 rows, and sizes has 1"),
+        (routed_frame(1, b"x", key_numbers=[1]), "there is no routing key of number 1"),
+        (routed_frame(1, b"x", to=[("e" * 256, "")]), "exchange name of 256 characters exceeds the limit of 255 bytes"),
+        (
+            routed_frame(1, *[b"x"] * rows, priorities=[1] * rows),
+            "frame of 1001 rows with publish options exceeds the limit of 1000",
+        ),
+        (with_unknown_field(frame(1, b"x")), unknown.format("PublishRequest")),
+        (nested, unknown.format("Destination")),
+    ):
+        async with stream(client, "Publish") as publish:
+            await publish.write(request)
+            assert await publish.fails_with() == (grpc.StatusCode.INVALID_ARGUMENT, text)
+    assert await client.fetch("q") == []
+
+
+async def test_a_first_consume_request_is_validated(client: Client) -> None:
+    for request, text in (
+        (pb.ConsumeRequest(queue="q", subscription="s" * 65), "subscription of 65 bytes exceeds the limit of 64 bytes"),
+        (with_unknown_field(pb.ConsumeRequest(queue="q")), "this member does not know field 63 of ConsumeRequest"),
+    ):
+        async with stream(client, "Consume") as consume:
+            await consume.write(request)
+            code, details = await consume.fails_with()
+            assert (code, details[: len(text)]) == (grpc.StatusCode.INVALID_ARGUMENT, text)
+
+
+async def test_a_full_queue_that_skips_is_named_in_the_confirm(api: Api, client: Client) -> None:
+    api.log.apply(DeclareQueue(api.admin, "small", "q", 1, -1, False, policy=QueuePolicy(overflow="skip")))
+    response = await publish_frame(client, frame(1, b"1", b"2", b"3"))
+    assert response == pb.PublishResponse(confirmed=3, skips=[pb.PublishSkip(sequence=2, count=2, queue="small")])
+    assert len(await client.fetch("q")) == 3
+
+
+def test_skips_cover_only_messages_that_were_stored() -> None:
+    rows = [EnqueueRun(0, 2, 1), EnqueueRun(0, 1, 1), EnqueueRun(1, 1, 1), EnqueueRun(0, 4, 1)]
+    keys = (
+        KeyRejected(0, Rejected(Reason.SKIPPED, "small"), stored=1),
+        KeyRejected(0, Rejected(Reason.QUEUE_FULL, "large", (4, 4, 1)), stored=4),
+    )
+    invalid_row = RejectedMessages(12, 1, invalid("priority", "too high"))
+    rejected, skipped = find_unstored(PartlyEnqueued(1, keys), 10, rows, [invalid_row])
+    assert [(each.first, each.messages) for each in rejected] == [(12, 1), (16, 2)]
+    assert skipped == [(11, 1, "small"), (14, 2, "small")]
+
+
+def test_leases_are_prepared_by_exchange_and_not_for_delayed_messages() -> None:
+    runs = (EnqueueRun(0, 2, 0), EnqueueRun(1, 3, 0), EnqueueRun(1, 4, 0), EnqueueRun(0, 5, 0))
+    marks = (NO_MARKS, Marks(ttl_ms=1), Marks(delay_ms=1), Marks(deliver_at_ms=1))
+    command = EnqueueFrame(Caller("u", b""), ("k", "k"), runs, memoryview(b""), exchanges=("", "e"), marks=marks)
+    assert ready_runs(command) == [(("k", ""), 2), (("k", "e"), 3), (("k", "e"), 0), (("k", ""), 0)]
