@@ -18,13 +18,14 @@ from sybline.client.exchanges import ExchangeMethods
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
+from sybline.client.message import Message
 from sybline.client.payload import Body
-from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.client.publish_options import DEFAULT_OPTIONS, PublishKeywords, read_options
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
 from sybline.client.subscription import Subscription
-from sybline.client.timeouts import check_timeout
+from sybline.client.timeouts import check_timeout, wait_limit_s
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
@@ -150,6 +151,38 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """
         return await self._publisher.publish_many(key, bodies, headers, timeout=timeout, **options)
 
+    async def request(
+        self,
+        key: str,
+        body: Body,
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        exchange: str = "",
+        priority: int = 0,
+        group: str = "",
+    ) -> Message:
+        """Publish a request, and return the first reply that a consumer sends with `message.reply`.
+
+        The reply is acked already. The first request creates this broker's reply queue, and `close` removes it.
+
+        Args:
+            key: The routing key.
+            body: The body of the request.
+            headers: Its headers.
+            timeout: Seconds for the whole call. The request expires if no consumer gets it in this time.
+            exchange: The exchange that routes the request.
+            priority: The priority of the request.
+            group: The ordering group of the request.
+
+        Raises:
+            RequestTimeoutError: no reply came in time. It is also a `TimeoutError`.
+            PublishError: the request was rejected, for instance because no queue has this routing key.
+        """
+        options = read_options({"exchange": exchange, "priority": priority, "group": group}) or DEFAULT_OPTIONS
+        timeout_s = wait_limit_s(timeout, self._timeout)
+        return await self._resources.requester.request(key, body, headers, options, timeout_s)
+
     def publisher(self) -> "SendingPublisher":
         """Return a publisher that does not wait for each confirm: `async with broker.publisher() as orders`."""
         publisher = SendingPublisher(self)
@@ -169,7 +202,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             check_prefetch(prefetch, least=1)
         if prefetch_bytes < 0:
             raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
-        subscription = Subscription(self._connection, queue, prefetch, prefetch_bytes, self._timeout)
+        subscription = Subscription(self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout)
         self._resources.subscriptions.add(subscription)
         return Consumer(subscription, self)
 

@@ -244,6 +244,23 @@ class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
         """Return once all messages are fsynced on a majority of members, or raise as `Broker.publish_many` does."""
         return self._loop.run(self._here.publish_many, key, to_batch(bodies), headers, timeout=timeout, **options)
 
+    def request(
+        self,
+        key: str,
+        body: Body,
+        headers: Headers = NO_HEADERS,
+        *,
+        timeout: float | None = None,
+        exchange: str = "",
+        priority: int = 0,
+        group: str = "",
+    ) -> BlockingMessage:
+        """Publish a request and return its reply, or raise as `Broker.request` does."""
+        reply = self._loop.run(
+            self._here.request, key, body, headers, timeout=timeout, exchange=exchange, priority=priority, group=group
+        )
+        return BlockingMessage(self._loop, reply, None)
+
     def publisher(self) -> BlockingPublisher:
         """Return a publisher that does not wait for each confirm: `with broker.publisher() as orders`."""
         return BlockingPublisher(self._loop, self._here.publisher(), self)

@@ -16,8 +16,10 @@ from sybline.client import handlers
 from sybline.client.consumer import Consumer, check_prefetch, check_workers
 from sybline.client.delivery import Delivered
 from sybline.client.errors import ClosedError
+from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.loop_thread import WAKE_S, LoopThread, ThreadQueue, new_thread_queue
 from sybline.client.message import Confirmation, Message, check_delay
+from sybline.client.payload import Body
 from sybline.client.timeouts import check_timeout
 
 _Arrivals: TypeAlias = ThreadQueue[Message | BaseException | None]  # None marks the end.
@@ -31,7 +33,7 @@ class BlockingMessage(Delivered):
 
     __slots__ = ("_consumer", "_loop", "_message")
 
-    def __init__(self, loop: LoopThread, message: Message, consumer: "BlockingConsumer") -> None:
+    def __init__(self, loop: LoopThread, message: Message, consumer: "BlockingConsumer | None") -> None:
         self.id = message.id
         self.body = message.body
         self._facts = message._facts
@@ -61,7 +63,7 @@ class BlockingMessage(Delivered):
         """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
 
         Args:
-            delay: Seconds before it is redelivered, up to 7 days.
+            delay: Seconds before it is redelivered, up to 7 days. Default: the queue's retry backoff, if it has one.
             wait: Block until the nack is stored, and raise as `ack` does.
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
         """
@@ -76,6 +78,21 @@ class BlockingMessage(Delivered):
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
         """
         self._settle(self._message.reject, wait, timeout)
+
+    def reply(self, body: Body, headers: Headers = NO_HEADERS, *, timeout: float | None = None) -> None:
+        """Publish the reply to a request, and return once it is confirmed. This does not ack the request.
+
+        If the requester is gone or has stopped waiting, the reply is dropped without an error.
+
+        Args:
+            body: The body of the reply.
+            headers: Its headers.
+            timeout: Seconds for the whole call. Default: the broker's timeout.
+
+        Raises:
+            ValueError: The message has no header `reply-to`.
+        """
+        self._loop.run(self._message.reply, body, headers, timeout=timeout)
 
     def _settle(self, settle: Callable[..., Confirmation], wait: bool, timeout: float | None) -> None:
         if wait or timeout is not None:

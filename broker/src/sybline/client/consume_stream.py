@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.client.errors import AckError, UnavailableError
+from sybline.client.publisher import Publisher
 from sybline.client.status import log
 from sybline.v1 import streams_pb2 as pb
 
@@ -22,10 +23,18 @@ class ConsumeStream:
     """The flow control and the pending acks of one consume stream."""
 
     def __init__(
-        self, queue: str, closing: asyncio.Event, prefetch: int, *, counts_bytes: bool, timeout: float
+        self,
+        queue: str,
+        closing: asyncio.Event,
+        prefetch: int,
+        *,
+        counts_bytes: bool,
+        timeout: float,
+        publisher: Publisher,
     ) -> None:
         self.queue = queue
         self.timeout = timeout  # The broker's timeout.
+        self.publisher = publisher  # It sends the replies to this stream's messages.
         self._closing = closing
         self.prefetch = prefetch
         self.granted = prefetch  # Total credit granted so far.

@@ -74,6 +74,10 @@ class UnavailableError(BrokerError):
     """No member completed the call within its timeout."""
 
 
+class RequestTimeoutError(BrokerError, TimeoutError):
+    """No reply to a request came within its timeout. If `outcome_unknown` is set, a consumer may have handled it."""
+
+
 class AccessError(BrokerError):
     """The base of `AuthenticationError` and `PermissionDeniedError`."""
 

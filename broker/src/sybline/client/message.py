@@ -9,6 +9,9 @@ from typing import Any, Final
 from sybline import limits
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import Delivered, DeliveryInfo
+from sybline.client.headers import NO_HEADERS, Headers
+from sybline.client.payload import Body
+from sybline.client.replies import send_reply
 from sybline.client.status import log
 from sybline.client.timeouts import check_timeout, wait_limit_s
 
@@ -74,7 +77,7 @@ class Message(Delivered):
         """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
 
         Args:
-            delay: Seconds before it is redelivered, up to 7 days.
+            delay: Seconds before it is redelivered, up to 7 days. Default: the queue's retry backoff, if it has one.
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
         check_delay(delay)
@@ -91,6 +94,21 @@ class Message(Delivered):
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
         return self._settle(self._stream.rejected, timeout)
+
+    async def reply(self, body: Body, headers: Headers = NO_HEADERS, *, timeout: float | None = None) -> None:
+        """Publish the reply to a request, and return once it is confirmed. This does not ack the request.
+
+        If the requester is gone or has stopped waiting, the reply is dropped without an error.
+
+        Args:
+            body: The body of the reply.
+            headers: Its headers.
+            timeout: Seconds for the whole call. Default: the broker's timeout.
+
+        Raises:
+            ValueError: The message has no header `reply-to`.
+        """
+        await send_reply(self._stream.publisher, self.headers, body, headers, timeout)
 
     def _settle(self, ids: list[int], timeout: float | None = None) -> Confirmation:
         confirmation = Confirmation()

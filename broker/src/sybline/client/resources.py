@@ -7,6 +7,7 @@ from weakref import WeakSet
 from sybline.client.connection import Connection
 from sybline.client.errors import BrokerError
 from sybline.client.publisher import Publisher
+from sybline.client.requester import Requester
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import wait_limit_s
 
@@ -17,6 +18,7 @@ class Resources:
     def __init__(self, connection: Connection, timeout: float) -> None:
         self.connection = connection
         self.publisher = Publisher(connection, timeout)  # Serves `Broker.publish`.
+        self.requester = Requester(connection, self.publisher, timeout)
         self.publishers = WeakSet((self.publisher,))
         self.subscriptions: WeakSet[Subscription] = WeakSet()
         self._timeout = timeout
@@ -37,7 +39,8 @@ class Resources:
         if self.connection.is_inherited:
             return
         try:
-            for outcome in await asyncio.gather(*(each.close() for each in self._streams()), return_exceptions=True):
+            closing = (self.requester.close(), *(each.close() for each in self._streams()))
+            for outcome in await asyncio.gather(*closing, return_exceptions=True):
                 if isinstance(outcome, BaseException):
                     raise outcome
         finally:

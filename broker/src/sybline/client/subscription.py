@@ -20,6 +20,7 @@ from sybline.client.delivery import read_rows
 from sybline.client.errors import BrokerError, UnavailableError
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
+from sybline.client.publisher import Publisher
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import wait_limit_s
 from sybline.util.large_field import LargeField
@@ -38,13 +39,20 @@ class Subscription:
     """
 
     def __init__(
-        self, connection: Connection, queue: str, prefetch: int | None, prefetch_bytes: int, timeout: float
+        self,
+        connection: Connection,
+        publisher: Publisher,
+        queue: str,
+        prefetch: int | None,
+        prefetch_bytes: int,
+        timeout: float,
     ) -> None:
         self.timeout = timeout  # The broker's timeout.
         self.is_stopped = False  # the program gets no further message
         self.messages: deque[Message] = deque()
         self._prefetch_bytes = prefetch_bytes
         self._connection = connection
+        self._publisher = publisher  # For replies.
         self.queue = queue
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self._prefetch = Prefetch(prefetch)
@@ -186,6 +194,7 @@ class Subscription:
                 self._free_prefetch(),
                 counts_bytes=self._prefetch_bytes > 0,
                 timeout=self.timeout,
+                publisher=self._publisher,
             )
             serving = self._streams[stream] = asyncio.create_task(self._serve(stream))
             serving.add_done_callback(partial(self._forget, stream))

@@ -23,7 +23,7 @@ from sybline.client.calls import Call, Channel
 from sybline.clock import SystemClock
 from sybline.replication.lone_log import LoneLog
 from sybline.state_machine import versions
-from sybline.state_machine.commands import BootstrapAdmin, OpenSession, PasswordHash, RaiseVersion, Tick
+from sybline.state_machine.commands import BootstrapAdmin, OpenSession, PasswordHash, RaiseVersion, SetClock, Tick
 
 USER: Final = "test"  # also the token of its session
 _NO_PASSWORD: Final = PasswordHash("scrypt", b"", 2, 1, 1, b"")
@@ -49,6 +49,7 @@ class MemoryMember(Channel):
         self._calls: set[asyncio.Task[None]] = set()
         self._applied = asyncio.Event()
         log.apply(RaiseVersion(versions.KNOWN))
+        log.apply(SetClock(0))  # The time of this log is the wall time.
         log.apply(BootstrapAdmin(USER, _NO_PASSWORD))
         credential = log.machine.credential(USER)
         assert credential is not None
@@ -57,7 +58,7 @@ class MemoryMember(Channel):
         self._ticking = asyncio.create_task(self._tick())
 
     async def _tick(self) -> None:
-        """Apply timed changes when they are due, such as the requeue of a delayed message."""
+        """Apply timed changes when they are due, such as the end of a delay or a TTL."""
         log = self._log
         while True:
             self._applied.clear()

@@ -35,13 +35,10 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         CommandFailed: a call failed, or fewer messages than --count arrived.
         UsageError: `--peek` was given a token instead of a password.
     """
-    if sys.stdout is None:  # as after `>&-`
-        raise CommandFailed("standard output is closed: nothing was fetched")
-    sys.stdout.flush()
-    reader = Reader(sys.stdout.fileno())
+    reader = open_output("nothing was fetched")
     if arguments.peek:
         for message in await _peek(arguments, access):
-            await _print(reader, message.data)
+            await print_body(reader, message.data)
         return 0
     async with connected(access, timeout_s=arguments.timeout) as client:
         consumer = _Consumer(client, arguments.queue, reader)
@@ -75,7 +72,16 @@ async def _requeue(client: MemberClient) -> None:
         raise CommandFailed(text) from error
 
 
-async def _print(reader: Reader, body: bytes) -> None:
+def open_output(if_closed: str) -> Reader:
+    """Return the reader of standard output, or raise CommandFailed with this text if there is none."""
+    if sys.stdout is None:  # as after `>&-`
+        raise CommandFailed(f"standard output is closed: {if_closed}")
+    sys.stdout.flush()
+    return Reader(sys.stdout.fileno())
+
+
+async def print_body(reader: Reader, body: bytes) -> None:
+    """Print a body as one line, and return once the reader has read it."""
     if sys.stdout.isatty():  # a terminal executes escape sequences, and any producer can send them
         body = escape_controls(body.decode(errors="backslashreplace"), is_multiline=True).encode()
     try:
@@ -178,7 +184,7 @@ class _Consumer:
 
     async def _deliver(self, body: bytes) -> None:
         """Print a body, and renew the leases while waiting for the reader."""
-        printing = asyncio.ensure_future(_print(self._reader, body))
+        printing = asyncio.ensure_future(print_body(self._reader, body))
         try:
             while not printing.done():
                 await asyncio.wait({printing}, timeout=min(_RENEW_S, max(0.0, self.left_s)))

@@ -1,12 +1,16 @@
-"""`sybline publish` and `sybline consume`: the parsers."""
+"""`sybline publish`, `sybline consume` and `sybline request`: the parsers."""
 
 import argparse
 import os
-from typing import Any, Final
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, Final, cast
 
-from sybline.cli.arguments import add_command, whole_number
+from sybline import limits
+from sybline.cli.arguments import add_command, parse_text, whole_number
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
+from sybline.client.publish_options import PublishKeywords, read_options
 
 _TIMEOUT_S: Final = 60.0
 
@@ -14,11 +18,14 @@ _PUBLISH_EXAMPLES: Final = """\
 examples:
   sybline publish --create orders first second     one message per argument
   sybline publish orders < lines.txt               one message per non-empty line
+  sybline publish orders --delay 60 --ttl 5 late   ready in a minute, expired five seconds later
+  sybline publish --exchange events order.paid ""  one message with an empty body
 
 Transient errors are retried until the timeout, and a retried message is stored only once. If it is unknown whether a
 message is stored, the retries stop within five minutes, because it could be duplicated after that.
 --create uses the cluster's queue defaults and adds a dead-letter queue. If the cluster sets no limit on attempts, the
 limit is 3.
+The options of a message and empty bodies need the permission SubmitBatchedMessages.
 Exit status 0: all messages are confirmed (fsynced on a majority of members); 1: not all are; 2: invalid arguments.
 """
 _CONSUME_EXAMPLES: Final = """\
@@ -37,10 +44,22 @@ messages that other consumers hold. Meanwhile other consumers may get later mess
 that moment, the leases expire and count as a failed attempt. `sybline queues peek` takes no lease.
 Exit status 0: success; 1: failure, or fewer messages than --count; 2: invalid arguments.
 """
+_REQUEST_EXAMPLES: Final = """\
+examples:
+  sybline request prices apple --timeout 2     print the body of the reply
+
+The request expires if no consumer gets it within the timeout.
+Exit status 0: a reply came; 1: none came in time, or the request was rejected; 2: invalid arguments.
+"""
+_IF_STOPPED: Final = {
+    "publish": "the last message may have been published",
+    "consume": "unread messages are requeued",
+    "request": "the request may have been published",
+}
 
 
 def add_to(commands: Any) -> None:
-    """Register both commands."""
+    """Register the three commands."""
     publish = _add_command(commands, "publish", "publish messages", _PUBLISH_EXAMPLES)
     publish.add_argument("routing_key", metavar="KEY", help="routing key; with --create, also the name of the queue")
     publish.add_argument(
@@ -51,23 +70,67 @@ def add_to(commands: Any) -> None:
         help="message bodies (default: the non-empty lines of standard input)",
     )
     publish.texts = "texts"  # as in `publish orders --create hello`
-    publish.add_argument("--create", action="store_true", help="create the queue if it does not exist")
+    route = publish.add_mutually_exclusive_group()
+    route.add_argument("--create", action="store_true", help="create the queue if it does not exist")
+    _add_message_options(publish, route)
+    when = publish.add_mutually_exclusive_group()
+    when.add_argument(
+        "--delay", type=_option("delay", float), metavar="S", help="seconds until the messages are ready, up to 30 days"
+    )
+    when.add_argument(
+        "--deliver-at",
+        type=_option("deliver_at", datetime.fromisoformat),
+        metavar="TIME",
+        help="when the messages are ready, with a time zone, as in 2030-01-31T08:00:00Z",
+    )
+    publish.add_argument(
+        "--ttl", type=_option("ttl", float), metavar="S", help="seconds after which a ready message expires"
+    )
     consume = _add_command(commands, "consume", "print and ack messages", _CONSUME_EXAMPLES)
     consume.add_argument("queue", metavar="QUEUE", help="queue to consume from")
     consume.add_argument(
         "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
     consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
+    request = _add_command(commands, "request", "publish a request and print its reply", _REQUEST_EXAMPLES)
+    request.add_argument("routing_key", metavar="KEY", help="routing key")
+    request.add_argument("text", type=os.fsencode, metavar="TEXT", help="body of the request")
+    _add_message_options(request, request)
+
+
+def _add_message_options(parser: Any, route: Any) -> None:
+    route.add_argument(
+        "--exchange", type=_option("exchange", str), default="", metavar="NAME", help="exchange that routes the key"
+    )
+    parser.add_argument(
+        "--priority",
+        type=whole_number(0, limits.PRIORITY_MAX),
+        default=0,
+        metavar="N",
+        help="higher is delivered first, in a queue with priorities (default: 0)",
+    )
+    parser.add_argument(
+        "--group", type=_option("group", str), default="", metavar="NAME", help="ordering group: one message at a time"
+    )
+
+
+def _option(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
+    """Return a parser for an option of a publish, with the client's checks."""
+
+    def parse(text: str) -> object:
+        try:
+            value = convert(parse_text(text))
+            read_options(cast("PublishKeywords", {name: value}))
+        except ValueError as error:
+            raise argparse.ArgumentTypeError(f"{text!a} is not allowed: {error}") from error
+        return value
+
+    return parse
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command and return the exit status."""
-    is_publish = arguments.action == "publish"
-    return run_client(
-        arguments,
-        lambda access: _run(arguments, access),
-        if_stopped="the last message may have been published" if is_publish else "unread messages are requeued",
-    )
+    return run_client(arguments, lambda access: _run(arguments, access), if_stopped=_IF_STOPPED[arguments.action])
 
 
 def _add_command(commands: Any, name: str, text: str, examples: str) -> Any:
@@ -79,7 +142,8 @@ def _add_command(commands: Any, name: str, text: str, examples: str) -> Any:
 
 def _run(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.commands.consuming import consume
-    from sybline.cli.commands.publishing import publish
+    from sybline.cli.commands.publishing import publish, request
     from sybline.cli.signals import run_until_stopped
 
-    return run_until_stopped((publish if arguments.action == "publish" else consume)(arguments, access))
+    command = {"publish": publish, "consume": consume, "request": request}[arguments.action]
+    return run_until_stopped(command(arguments, access))

@@ -1,7 +1,8 @@
-"""The implementation of `sybline publish`, on the Python client.
+"""The implementation of `sybline publish` and `sybline request`, on the Python client.
 
-Each message is published with an idempotency key rather than on a stream, because a stream needs the permission
-SubmitBatchedMessages, and this command has always needed only SubmitMessage.
+A plain message is published with an idempotency key rather than on a stream, because a stream needs the permission
+SubmitBatchedMessages, and this command has always needed only SubmitMessage. Only a stream takes options and empty
+bodies.
 """
 
 import argparse
@@ -10,11 +11,14 @@ import logging
 import secrets
 import sys
 from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
 import grpc
 
+from sybline.cli.arguments import print_lines
+from sybline.cli.commands.consuming import open_output, print_body
 from sybline.cli.member_client import PAUSE_S, RESTART_S, CallFailed, CommandFailed, SessionKeeper
 from sybline.cli.signals import finish
 from sybline.cli.stdio import read_lines
@@ -22,6 +26,8 @@ from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.connection import NO_SESSION
 from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.util.text import escape_controls
 
 _MAX_ATTEMPTS: Final = 3  # for --create, if the cluster has no default
 
@@ -32,26 +38,63 @@ async def publish(arguments: argparse.Namespace, access: Access) -> int:
     Raises:
         CommandFailed: a message was rejected, or not confirmed in time. The text says how many were published.
     """
-    logging.getLogger("sybline.client").addHandler(logging.NullHandler())  # the command prints its own errors
-    broker = _CommandBroker(access, arguments.timeout)
-    try:
-        await broker.log_in()
+    async with _connected(access, arguments.timeout) as broker:
         if arguments.create:
             await broker.ensure_queue(arguments.routing_key)
         print(f"published: {await _publish_all(broker, arguments)}")
+    return 0
+
+
+async def request(arguments: argparse.Namespace, access: Access) -> int:
+    """Publish a request, print the body of its reply, and return the exit status.
+
+    Raises:
+        CommandFailed: the request was rejected, or no reply came in time.
+    """
+    output = open_output("nothing was published")
+    async with _connected(access, arguments.timeout) as broker:
+        reply = await broker.request(
+            arguments.routing_key,
+            arguments.text,
+            timeout=broker.left_s,
+            exchange=arguments.exchange,
+            priority=arguments.priority,
+            group=arguments.group,
+        )
+    await print_body(output, reply.body)
+    return 0
+
+
+@asynccontextmanager
+async def _connected(access: Access, timeout_s: float) -> AsyncIterator["_CommandBroker"]:
+    logging.getLogger("sybline.client").addHandler(logging.NullHandler())  # the command prints its own errors
+    broker = _CommandBroker(access, timeout_s)
+    try:
+        await broker.log_in()
+        yield broker
     except BrokerError as error:
         raise CommandFailed(broker.explain(error)) from error
     finally:
         await finish(broker.close())
-    return 0
 
 
 async def _publish_all(broker: "_CommandBroker", arguments: argparse.Namespace) -> int:
     """Publish the messages one after the other, stop at the first failure, and return their number."""
-    published = 0
+    options = PublishKeywords(
+        exchange=arguments.exchange,
+        delay=arguments.delay,
+        deliver_at=arguments.deliver_at,
+        ttl=arguments.ttl,
+        priority=arguments.priority,
+        group=arguments.group,
+    )
+    is_plain, published = read_options(options) is None, 0
     async for body in _read_bodies(arguments.texts):
         try:
-            await broker.publish_once(arguments.routing_key, body)
+            if is_plain and body:
+                await broker.publish_once(arguments.routing_key, body)
+            elif skipped := await broker.publish(arguments.routing_key, body, timeout=broker.left_s, **options):
+                print_lines([escape_controls(f"full queues skipped message {published + 1}: {', '.join(skipped)}")])
         except BrokerError as error:
             needs_queue = error.reason == "KEY_NOT_FOUND" and not arguments.create
             advice = "; --create makes a queue of that name" if needs_queue else ""
@@ -68,26 +111,27 @@ class _CommandBroker(Broker):
         self._deadline_s = asyncio.get_running_loop().time() + timeout_s
 
     @property
-    def _left_s(self) -> float:
+    def left_s(self) -> float:
+        """The seconds until the command's deadline."""
         return max(0.001, self._deadline_s - asyncio.get_running_loop().time())  # 0 would mean one unlimited attempt
 
     async def log_in(self) -> None:
         """Log in, or renew a saved login. Wait for a leader until the deadline, but only briefly for a connection."""
         while True:
-            timeout_s = min(RESTART_S, self._left_s)
+            timeout_s = min(RESTART_S, self.left_s)
             try:
                 if self._access.token:
                     return await SessionKeeper(self._access, partial(self._call, timeout=timeout_s)).renew()
                 return await self.ping(timeout=timeout_s)
             except UnavailableError as error:
-                if error.reason == "UNAVAILABLE" or self._left_s <= PAUSE_S:
+                if error.reason == "UNAVAILABLE" or self.left_s <= PAUSE_S:
                     raise
 
     async def ensure_queue(self, name: str) -> None:
         """Create a queue with the cluster's defaults and dead letters. An existing queue stays as it is."""
-        max_attempts = (await self.queue_defaults(timeout=self._left_s)).max_attempts or _MAX_ATTEMPTS
+        max_attempts = (await self.queue_defaults(timeout=self.left_s)).max_attempts or _MAX_ATTEMPTS
         try:
-            await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self._left_s)
+            await self.create_queue(name, max_attempts=max_attempts, dead_letters=True, timeout=self.left_s)
         except BrokerError as error:
             if error.reason != "QUEUE_EXISTS":
                 raise
@@ -96,10 +140,11 @@ class _CommandBroker(Broker):
         """Publish a message so that it is stored at most once."""
         while True:
             try:
-                return await self.publish(key, body, timeout=self._left_s, idempotency_key=secrets.token_hex())
+                await self.publish(key, body, timeout=self.left_s, idempotency_key=secrets.token_hex())
+                return
             except UnavailableError as error:
                 # The client gives up before the cluster forgets the key (P-8). Go on only if nothing was stored.
-                if error.outcome_unknown or self._left_s <= PAUSE_S:
+                if error.outcome_unknown or self.left_s <= PAUSE_S:
                     raise
 
     def explain(self, error: BrokerError) -> str:
