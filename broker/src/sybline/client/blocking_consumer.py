@@ -197,8 +197,8 @@ class BlockingConsumer:
         """Call `handle` with each message until `stop`, `close` or Ctrl-C, and then close the consumer.
 
         A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has an
-        exponential backoff, so that the message does not block its queue. On shutdown, each thread finishes its
-        message.
+        exponential backoff, so that the message does not block its queue. A queue with `retry_delay_ms` applies its own
+        backoff instead. On shutdown, each thread finishes its message.
 
         Args:
             handle: A plain function that takes the message.
@@ -232,9 +232,10 @@ class BlockingConsumer:
         handle: Callable[[BlockingMessage], object],
         on_error: Callable[[BlockingMessage, Exception], object] | None,
     ) -> None:
+        delay_s = partial(self._loop.run, self._consumer.subscription.backoff.delay_s)
         for message in self:
             # A failure stops the consumer before the nack, so that no other thread here receives the message again.
-            handlers.handle_blocking(message, handle, on_error, before_last_nack=self.stop)
+            handlers.handle_blocking(message, handle, on_error, delay_s, before_last_nack=self.stop)
 
     def stop(self) -> None:
         """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`.

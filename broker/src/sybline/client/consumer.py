@@ -102,7 +102,8 @@ class Consumer:
         """Call `handle` with each message until `stop`, `close` or cancellation, and then close the consumer.
 
         A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has an
-        exponential backoff, so that the message does not block its queue.
+        exponential backoff, so that the message does not block its queue. A queue with `retry_delay_ms` applies its own
+        backoff instead.
 
         Args:
             handle: A plain or `async def` function that takes the message.
@@ -132,7 +133,7 @@ class Consumer:
         self, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
     ) -> None:
         async for message in self:
-            await handlers.handle_async(message, handle, on_error)
+            await handlers.handle_async(message, handle, on_error, self.subscription.backoff)
 
     def stop(self) -> None:
         """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`."""

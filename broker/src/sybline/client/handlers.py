@@ -3,13 +3,20 @@
 import asyncio
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
+from sybline.client.connection import Connection
+from sybline.client.errors import BrokerError
 from sybline.client.message import Confirmation, Message
+from sybline.client.queue_info import QueueInfo
+from sybline.v1 import queues_pb2
 
 # The backoff after a message's second failure, and its maximum. Each failure doubles it.
 RETRY_DELAY_S: Final = (5.0, 600.0)
 _DOUBLINGS_MAX: Final = 32
+_LOOK_UP_S: Final = 2.0  # The timeout for reading the options of the queue.
+_REMEMBER_S: Final = 60.0  # How long they are remembered.
 
 
 class _Ackable(Protocol):
@@ -42,10 +49,36 @@ def retry_delay_s(failures: int) -> float:
     return min(RETRY_DELAY_S[0] * 2.0 ** min(failures - 1, _DOUBLINGS_MAX), RETRY_DELAY_S[1]) if failures else 0.0
 
 
+class Backoff:
+    """Chooses the delay of a nack by `run`. That would override the backoff of a queue, so such a queue gets none."""
+
+    def __init__(self, connection: Connection, queue: str) -> None:
+        self._connection = connection
+        self._queue = queue
+        self._queue_has_backoff = False
+        self._known_until_s = 0.0
+        self._looking_up = asyncio.Lock()
+
+    async def delay_s(self, failures: int) -> float:
+        """Return the delay for a message that has just failed, given its earlier failures."""
+        if not failures:
+            return 0.0
+        async with self._looking_up:
+            clock = asyncio.get_running_loop().time
+            if clock() >= self._known_until_s:
+                with suppress(BrokerError):  # The nack must not depend on it, and the client's backoff is safe.
+                    request = queues_pb2.GetQueueRequest(name=self._queue)
+                    response = await self._connection.call("Queues.GetQueue", request, timeout_s=_LOOK_UP_S)
+                    self._queue_has_backoff = bool(QueueInfo.from_proto(response.queue).options.retry_delay_ms)
+                self._known_until_s = clock() + _REMEMBER_S
+        return 0.0 if self._queue_has_backoff else retry_delay_s(failures)
+
+
 def handle_blocking(
     message: M,
     handle: Callable[[M], object],
     on_error: Callable[[M, Exception], object] | None,
+    delay_s: Callable[[int], float],
     before_last_nack: Callable[[], None],
 ) -> None:
     """Handle a message in this thread. `before_last_nack` is called if an exception is about to end the run."""
@@ -61,14 +94,17 @@ def handle_blocking(
         finally:
             if not is_handled:
                 before_last_nack()
-            message.nack(delay=retry_delay_s(message.failures))
+            message.nack(delay=delay_s(message.failures))
     else:
         _check_result("handle", result, is_async=False)
         message.ack()
 
 
 async def handle_async(
-    message: Message, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
+    message: Message,
+    handle: Callable[[Message], object],
+    on_error: Callable[[Message, Exception], object] | None,
+    backoff: Backoff,
 ) -> None:
     """Handle a message in this task. On cancellation it stays unacked, so `close` requeues it."""
     try:
@@ -76,13 +112,14 @@ async def handle_async(
         if inspect.isawaitable(result):
             result = await result
     except Exception as error:  # noqa: BLE001 - the handler may raise anything
+        delay_s = await backoff.delay_s(message.failures)
         try:
             if on_error is None:
                 raise
             result = on_error(message, error)
             _check_result("on_error", await result if inspect.isawaitable(result) else result, is_async=True)
         finally:
-            message.nack(delay=retry_delay_s(message.failures))
+            message.nack(delay=delay_s)
     else:
         if result is not None:
             _check_result("handle", result, is_async=True)

@@ -18,6 +18,7 @@ from sybline.client.connection import PAUSE_S, Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
 from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.handlers import Backoff
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
@@ -55,6 +56,7 @@ class Subscription:
         self._publisher = publisher  # For replies.
         self.queue = queue
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
+        self.backoff = Backoff(connection, queue)
         self._prefetch = Prefetch(prefetch)
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()

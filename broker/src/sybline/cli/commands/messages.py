@@ -94,7 +94,9 @@ def add_to(commands: Any) -> None:
     consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
     request = _add_command(commands, "request", "publish a request and print its reply", _REQUEST_EXAMPLES)
     request.add_argument("routing_key", metavar="KEY", help="routing key")
-    request.add_argument("text", type=os.fsencode, metavar="TEXT", help="body of the request")
+    request.add_argument(
+        "text", nargs="?", type=os.fsencode, default=b"", metavar="TEXT", help="body of the request (default: empty)"
+    )
     _add_message_options(request, request)
 
 
