@@ -51,6 +51,15 @@ nav:
       - routing.md
       - consuming.md
       - dead-letters.md
+      - ttl.md
+      - delayed-messages.md
+      - retries.md
+      - overflow.md
+      - priorities.md
+      - ordering.md
+      - temporary-queues.md
+      - request-reply.md
+      - comparison.md
   - Clients:
       - clients.md
       - celery.md
