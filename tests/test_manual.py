@@ -29,6 +29,16 @@ SEARCH_TERMS: Final = {
     "snapshot": "operations/failover.md",
     "failover": "operations/failover.md",
 }
+FEATURE_PAGES: Final = (
+    "ttl.md",
+    "delayed-messages.md",
+    "retries.md",
+    "overflow.md",
+    "priorities.md",
+    "ordering.md",
+    "temporary-queues.md",
+    "request-reply.md",
+)
 PROGRAM: Final = """\
 import asyncio
 import sybline.testing
@@ -48,6 +58,16 @@ def test_a_search_term_stands_in_a_heading_of_its_page(term: str, page: str) -> 
 
 @pytest.mark.parametrize("page", ["queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md"])
 def test_the_examples_of_a_page_print_what_their_comments_say(page: str) -> None:
+    check_examples(page)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", FEATURE_PAGES)
+def test_the_examples_of_a_delivery_feature_print_what_their_comments_say(page: str) -> None:
+    check_examples(page)
+
+
+def check_examples(page: str) -> None:
     examples = "".join(re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), flags=re.DOTALL))
     command = [sys.executable, "-W", "error", "-c", PROGRAM.format(examples=textwrap.indent(examples, " " * 8))]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=RUN_S, check=False)

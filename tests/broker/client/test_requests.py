@@ -9,7 +9,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.state_machine.commands import DeleteQueue
+from sybline.state_machine.commands import CreateRole, DeleteQueue, Permission
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, connect
 from tests.support.waiting import wait_for
@@ -89,6 +89,18 @@ async def test_a_reply_queue_that_vanishes_is_created_again(
     assert reply_queues(api) == []
     reply, _ = await asyncio.gather(broker.request("q", b"2"), echo(service))
     assert reply.body == b"2"
+
+
+async def test_users_need_no_permission_for_reply_queues(api: Api, broker: sybline.Broker) -> None:
+    for user, actions in (("asks", ["SubmitBatchedMessages"]), ("serves", ["GetMessages", "Ack", "BatchAck"])):
+        api.log.apply(CreateRole(api.admin, user, "{}", tuple(Permission(action, ("q",), ()) for action in actions)))
+        await api.add_user(user, user)
+    client, server = (sybline.connect(api.address, username=user, password=user) for user in ("asks", "serves"))
+    async with server, server.consume("q") as service:
+        async with client:
+            reply, request = await asyncio.gather(client.request("q", b"x"), echo(service))
+        assert (reply.body, reply_queues(api)) == (b"x", [])
+        await request.reply(b"to a queue that is gone")
 
 
 async def test_closing_the_broker_fails_its_waiting_requests(api: Api, service: sybline.Consumer) -> None:
