@@ -38,7 +38,9 @@ class BrokerError(compat.ErrorAliases, Exception):
 
 
 def _restore(kind: type[BrokerError], args: tuple[object, ...]) -> BrokerError:
-    return kind.__new__(kind, *args)
+    error = kind.__new__(kind)
+    error.args = args
+    return error
 
 
 class PublishError(BrokerError):
