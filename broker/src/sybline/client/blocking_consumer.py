@@ -232,10 +232,12 @@ class BlockingConsumer:
         handle: Callable[[BlockingMessage], object],
         on_error: Callable[[BlockingMessage, Exception], object] | None,
     ) -> None:
-        delay_s = partial(self._loop.run, self._consumer.subscription.backoff.delay_s)
         for message in self:
             # A failure stops the consumer before the nack, so that no other thread here receives the message again.
-            handlers.handle_blocking(message, handle, on_error, delay_s, before_last_nack=self.stop)
+            handlers.handle_blocking(message, handle, on_error, self._retry_delay_s, before_last_nack=self.stop)
+
+    def _retry_delay_s(self, failures: int) -> float:
+        return self._loop.run(self._consumer.subscription.backoff.delay_s, failures) if failures else 0.0
 
     def stop(self) -> None:
         """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`.

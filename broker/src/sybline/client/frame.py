@@ -2,8 +2,9 @@
 
 import asyncio
 import math
-from collections.abc import Container, Iterator, Sequence
-from itertools import repeat
+from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import chain, repeat
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 from sybline.client.errors import BrokerError, PublishError
@@ -15,6 +16,7 @@ from sybline.v1 import streams_pb2 as pb
 MESSAGE_COST: Final = 16
 _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 NO_ROUTE: Final = ("KEY_NOT_FOUND", "UNROUTABLE")  # The rejections that `mandatory=False` ignores.
+_first_message = itemgetter(0)  # of a run
 _OPTION_COLUMNS: Final = {
     "delays_ms": "delay_ms",
     "deliver_at_ms": "deliver_at_ms",
@@ -129,7 +131,7 @@ class Frame:
         return _BODIES.encode(request, self.bodies)
 
     def _run_ends(self) -> list[int]:
-        return [*(run[0] for run in self.runs[1:]), len(self.bodies)]
+        return [*map(_first_message, self.runs[1:]), len(self.bodies)]
 
     def _extend(self, request: pb.PublishRequest, row_options: Sequence[PublishOptions]) -> None:
         for exchange, key in self._destinations():
@@ -144,7 +146,7 @@ class Frame:
 
     def settle(
         self, refusals: Sequence[pb.PublishRefusal], skips: Sequence[pb.PublishSkip]
-    ) -> tuple[PublishError | None, list[str]]:
+    ) -> tuple[PublishError | None, Iterable[str]]:
         """Resolve the callers' futures from the response that confirms this frame.
 
         Returns:
@@ -152,10 +154,7 @@ class Frame:
         """
         self.is_done = True
         errors = self._read_errors(refusals) if refusals else {}
-        skipped: dict[int, Skipped] = {}
-        for skip in skips:
-            for index in self._indexes(skip):
-                skipped[index] = (*skipped.get(index, ()), skip.queue)
+        skipped = self._read_skips(skips) if skips else {}
         for index, future, _ in self.waiting:
             error = errors.pop(index, None) if errors else None
             queues = skipped.pop(index, None) if skipped else None
@@ -165,12 +164,19 @@ class Frame:
                 future.set_result(queues)
             else:
                 future.set_exception(error)
-        return next(iter(errors.values()), None), [queue for queues in skipped.values() for queue in queues]
+        return next(iter(errors.values()), None), chain.from_iterable(skipped.values())
 
     def _indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
         """Return the indexes of those messages of a range that belong to this frame."""
         first = messages.sequence - self.sequence
         return range(max(0, first), min(first + messages.count, len(self.bodies)))
+
+    def _read_skips(self, skips: Sequence[pb.PublishSkip]) -> dict[int, Skipped]:
+        skipped: dict[int, Skipped] = {}
+        for skip in skips:
+            for index in self._indexes(skip):
+                skipped[index] = (*skipped.get(index, ()), skip.queue)
+        return skipped
 
     def _read_errors(self, refusals: Sequence[pb.PublishRefusal]) -> dict[int, PublishError]:
         optional = set(self._optional_indexes())

@@ -78,14 +78,14 @@ def handle_blocking(
     message: M,
     handle: Callable[[M], object],
     on_error: Callable[[M, Exception], object] | None,
-    delay_s: Callable[[int], float],
+    choose_delay_s: Callable[[int], float],
     before_last_nack: Callable[[], None],
 ) -> None:
     """Handle a message in this thread. `before_last_nack` is called if an exception is about to end the run."""
     try:
         result = handle(message)
     except Exception as error:  # noqa: BLE001 - the handler may raise anything
-        is_handled = False
+        is_handled, delay_s = False, choose_delay_s(message.failures)
         try:
             if on_error is None:
                 raise
@@ -94,7 +94,7 @@ def handle_blocking(
         finally:
             if not is_handled:
                 before_last_nack()
-            message.nack(delay=delay_s(message.failures))
+            message.nack(delay=delay_s)
     else:
         _check_result("handle", result, is_async=False)
         message.ack()

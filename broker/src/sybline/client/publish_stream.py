@@ -114,7 +114,7 @@ class PublishStream:
         self._next += len(frame.bodies)
 
     def _confirm(self, response: pb.PublishResponse) -> None:
-        refusals, skips = response.refusals[:], response.skips[:]
+        refusals, skips = response.refusals, response.skips
         self._frame_messages = self._choose_frame_messages()
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()

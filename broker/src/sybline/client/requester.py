@@ -115,7 +115,8 @@ class Requester:
         ends_s = loop.time() + timeout_s
         headers = add_headers(headers, {}, REPLY_TO, CORRELATION_ID, REPLY_TTL_MS)
         queue, correlation_id = self._reply_queue(), secrets.token_hex(16)
-        outcome = queue.waiting[correlation_id] = loop.create_future()
+        outcome: asyncio.Future[Message | BrokerError] = loop.create_future()
+        queue.waiting[correlation_id] = outcome
         progress, is_published = "its reply queue was not created yet", False
         try:
             async with asyncio.timeout_at(ends_s):
