@@ -255,7 +255,7 @@ class Publisher(PublishStream):
         return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
 
     def _encode(self, headers: Headers) -> EncodedHeaders:
-        if not isinstance(headers, Mapping):
+        if type(headers) is not dict and not isinstance(headers, Mapping):  # The first test is much faster.
             raise TypeError(f"headers must be a mapping of names to values, not {type(headers).__name__}")
         if self._headers is None or self._headers.items != tuple(headers.items()):
             self._headers = encode_headers(headers)
