@@ -79,6 +79,7 @@ BINDINGS_MAX: Final = 100_000  # The most bindings in a cluster.
 QUEUES_PER_KEY_MAX: Final = 1_000  # The most queues bound to one routing key.
 EXCHANGES_MAX: Final = 1_000  # The most exchanges in a cluster.
 TOPIC_PATTERNS_MAX: Final = 1_000  # The most distinct wildcard patterns that are bound to one topic exchange.
+ALL_TOPIC_PATTERNS_MAX: Final = 10_000  # The most such patterns in all exchanges. Each takes up to 8 KB of memory.
 TOPIC_HASHES_MAX: Final = 2  # The most `#` wildcards in a topic pattern.
 TOPIC_WORDS_MAX: Final = 32  # The most words in a topic pattern that has wildcards.
 USERS_MAX: Final = 10_000  # The most users in a cluster.

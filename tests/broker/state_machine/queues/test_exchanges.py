@@ -152,6 +152,14 @@ def test_each_count_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPa
     assert bind(replicas, "t", "tenth", "a") == replicas.apply(Bind(replicas.root, "a", "tenth")) == full
 
 
+def test_the_patterns_of_all_exchanges_share_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALL_TOPIC_PATTERNS_MAX", 1)
+    for name in "xy":
+        declare(replicas, name, "topic")
+    assert [bind(replicas, "x", "#", queue) for queue in "ab"] == [Done(), Done()]
+    assert bind(replicas, "y", "#", "a") == Rejected(Reason.LIMIT, "wildcard patterns", (1,))
+
+
 def test_the_route_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchanges, "_CACHE_COST_MAX", 10 * exchanges._ROUTE_COST)
     table = Exchanges({})

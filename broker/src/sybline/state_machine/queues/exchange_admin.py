@@ -109,6 +109,8 @@ def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejecte
             return Rejected(Reason.INVALID_PATTERN, routing_key, exceeded)
         if not others and len(exchange.patterns) >= limits.TOPIC_PATTERNS_MAX:
             return Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (limits.TOPIC_PATTERNS_MAX,))
+        if not others and state.exchanges.count_patterns() >= limits.ALL_TOPIC_PATTERNS_MAX:
+            return Rejected(Reason.LIMIT, "wildcard patterns", (limits.ALL_TOPIC_PATTERNS_MAX,))
     if state.routing.bindings + len(state.exchanges.bindings) >= limits.BINDINGS_MAX:
         return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
     if len(others) >= limits.QUEUES_PER_KEY_MAX:

@@ -136,6 +136,10 @@ class Exchanges:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""
         return sorted(self._incoming.get((destination, to_exchange), ()))
 
+    def count_patterns(self) -> int:
+        """Return the sum of the distinct wildcard patterns of each exchange."""
+        return sum(len(exchange.patterns) for exchange in self.named.values())
+
     # --- mutations ---
     def add(self, name: str, kind: ExchangeKind, alternate: str) -> None:
         """Create an exchange whose name is free."""

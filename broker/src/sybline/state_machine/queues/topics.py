@@ -4,7 +4,6 @@ A word may be empty, but the empty key has no words, as in AMQP. Nothing here re
 the member.
 """
 
-from collections.abc import Iterable
 from typing import Final
 
 from sybline import limits
@@ -41,32 +40,20 @@ def literal_prefix(pattern: str) -> str:
 
 
 class _Node:
-    __slots__ = ("children", "pattern", "repeats")
+    __slots__ = ("children", "pattern")
 
-    def __init__(self, *, repeats: bool) -> None:
+    def __init__(self) -> None:
         self.children: dict[str, _Node] = {}
         self.pattern: str | None = None  # The pattern that ends here.
-        self.repeats = repeats  # It stands for `#`, so it may consume further words.
-
-
-def _with_empty_matches(nodes: Iterable[_Node]) -> dict[_Node, None]:
-    """Return the nodes, and those that follow them if `#` matches no word."""
-    found: dict[_Node, None] = {}
-    for first in nodes:
-        node: _Node | None = first
-        while node is not None and node not in found:
-            found[node] = None
-            node = node.children.get(ANY_WORDS)
-    return found
 
 
 class TopicTrie:
-    """A set of patterns. A lookup follows all branches at once, so it never backtracks."""
+    """A set of patterns. A lookup visits each node at most once, however the wildcards overlap."""
 
     __slots__ = ("_patterns", "_root")
 
     def __init__(self) -> None:
-        self._root = _Node(repeats=False)
+        self._root = _Node()
         self._patterns = 0
 
     def __len__(self) -> int:
@@ -77,7 +64,7 @@ class TopicTrie:
         node = self._root
         for word in _words(pattern):
             if word not in node.children:
-                node.children[word] = _Node(repeats=word == ANY_WORDS)
+                node.children[word] = _Node()
             node = node.children[word]
         node.pattern = pattern
         self._patterns += 1
@@ -95,18 +82,28 @@ class TopicTrie:
             del path[-1].children[words.pop()]
 
     def match(self, key: str) -> list[str]:
-        """Return the patterns that match a routing key, each once."""
-        nodes = _with_empty_matches((self._root,))
-        for word in _words(key):
-            reached: list[_Node] = []
-            for node in nodes:
-                if node.repeats:
-                    reached.append(node)
-                if (child := node.children.get(word)) is not None:
-                    reached.append(child)
-                if (child := node.children.get(ONE_WORD)) is not None:
-                    reached.append(child)
-            if not reached:
-                return []
-            nodes = _with_empty_matches(reached)
-        return [node.pattern for node in nodes if node.pattern is not None]
+        """Return the patterns that match a routing key, each once.
+
+        A node is reached with a bit set, whose bit n means that the path to the node matches the first n words.
+        """
+        words = _words(key)
+        end = 1 << len(words)
+        places: dict[str, int] = {}  # For each word of a pattern but `#`, the bits at which it consumes a word.
+        for number, word in enumerate(words):
+            places[word] = places.get(word, 0) | 1 << number
+        places[ONE_WORD] = end - 1
+        places.pop(ANY_WORDS, None)
+        found: list[str] = []
+        waiting = [(self._root, 1)]
+        while waiting:
+            node, reached = waiting.pop()
+            if reached & end and node.pattern is not None:
+                found.append(node.pattern)
+            children = node.children
+            for word in places if len(places) < len(children) else children:
+                if word in children and (consumed := reached & places.get(word, 0)):
+                    waiting.append((children[word], consumed << 1))
+            if ANY_WORDS in children:
+                first = reached & -reached
+                waiting.append((children[ANY_WORDS], 2 * end - first))  # every bit from the first one on
+        return found
