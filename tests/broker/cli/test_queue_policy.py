@@ -171,7 +171,7 @@ async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.
     assert "go to the exchange failed at failure 3" in (await typed("queues show q"))[1]
     with capture_logs() as lines:
         status, text = await typed(
-            "queues update q --message-ttl 90s --no-single-active-consumer --dead-letter-exchange="
+            "queues update q --message-ttl 90s --no-single-active-consumer --no-dead-letter-exchange"
         )
     assert (status, policy_of(api, "q")) == (0, QueuePolicy(message_ttl_ms=90_000))
     assert "message-ttl 90s" in text
@@ -188,6 +188,19 @@ def test_a_duration_needs_a_unit_and_its_range(capsys: pytest.CaptureFixture[str
         with pytest.raises(SystemExit):
             parser.parse_args(["queues", "create", "q", "--message-ttl", text])
         assert "allowed: 0, or a duration such as 30s or 5m, from 50ms to 3650d" in capsys.readouterr().err
+
+
+async def test_scheduled_and_blocked_messages_are_counted_and_peeked(broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q")
+    await broker.publish_many("q", [b"first", b"second", b"third"], group="ann")
+    await broker.publish("q", b"later", delay=7_200)
+    info = await broker.queue_info("q")
+    assert (info.ready, info.blocked, info.scheduled) == (3, 2, 1)
+    header, row = (line.split() for line in (await typed("queues list"))[1].splitlines())
+    assert (header[-2:], row[-2:]) == (["SCHEDULED", "BLOCKED"], ["1", "2"])
+    peeked = [line.split() for line in (await typed("queues peek q"))[1].splitlines()]
+    assert peeked[0][-3:] == ["DUE", "GROUP", "BODY"]
+    assert {row[-1]: row[1] for row in peeked[1:]}.items() >= {"second": "blocked", "later": "scheduled"}.items()
 
 
 def test_peek_has_a_column_for_each_feature_that_its_messages_use() -> None:
@@ -213,7 +226,7 @@ async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their
     api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path
 ) -> None:
     await broker.create_queue("q", retry_jitter_percent=0, expires_ms=60_000, dead_letters=True)
-    await broker.update_queue("q-dlq", message_ttl_ms=500)
+    await broker.update_queue("q-dlq", message_ttl_ms=500, overflow="drop_oldest")
     await broker.create_queue("mine", exclusive=True, dead_letters=True)
     await broker.create_queue("ours", auto_delete=True)
     queues = json.loads((await typed("definitions export --output json"))[1])["queues"]
@@ -221,7 +234,7 @@ async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their
     await broker.delete_queue("q")
     assert (await apply(typed, tmp_path, queues, "--delete --yes"))[0] == 0
     assert policy_of(api, "q") == QueuePolicy(retry_jitter_percent=0, expires_ms=60_000)
-    assert policy_of(api, "q-dlq") == QueuePolicy(message_ttl_ms=500)
+    assert policy_of(api, "q-dlq") == QueuePolicy(message_ttl_ms=500, overflow="drop_oldest")
     assert api.log.machine.queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
 
 
@@ -242,7 +255,7 @@ async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker,
         ({"r": {"overflow": "drop"}}, "allowed: reject, skip or drop_oldest"),
         ({"r": {"exclusive": True}}, "a queue with exclusive ends with its consumers"),
         ({"r": {"dead_letters": True, "dead_letter_exchange": "x"}}, "has its own dead-letter queue"),
-        ({"r": {"dead_letters": True}, "r-dlq": {"overflow": "skip"}}, "overflow cannot be set on a dead-letter queue"),
+        ({"r": {"dead_letters": True}, "r-dlq": {"overflow": "skip"}}, "overflow must be reject or drop_oldest on a"),
     ]
     for queues, expected in cases:
         status, text = await apply(typed, tmp_path, {"first": {}, **queues})

@@ -33,6 +33,8 @@ def check_dead_letter_queue(options: QueueOptions) -> None:
     Raises:
         InvalidOption: one is set that has no meaning there.
     """
+    if options.overflow == "skip":  # A dead letter has no other place, so it is parked instead.
+        raise InvalidOption("overflow", "overflow must be reject or drop_oldest on a dead-letter queue, not skip")
     for each in FIELDS:
         if not each.applies_to_dead_letters and getattr(options, each.name) not in (None, getattr(DEFAULTS, each.name)):
             allowed = ", ".join(each.name for each in FIELDS if each.applies_to_dead_letters)

@@ -62,6 +62,7 @@ class QueueOptions:
         Choice(
             choices=get_args(Overflow),
             default="reject",
+            applies_to_dead_letters=True,
             label="Overflow",
             description="what a full queue does: reject the publish, skip this queue only, or drop its oldest ready "
             "messages; exclusive and auto-delete queues skip by default, and cannot reject",
@@ -227,7 +228,10 @@ class QueueOptions:
     @classmethod
     def from_limits(cls, message: Any) -> "QueueOptions":
         """Return the options in the proto message QueueLimits, where only a mandatory limit can be unspecified."""
-        return cls(**{each.name: getattr(message, each.key) or (0 if each.zero else None) for each in LIMITS})
+        values: dict[str, Any] = {
+            each.name: getattr(message, each.key) or (0 if each.zero else None) for each in LIMITS
+        }
+        return cls(**values)
 
     @classmethod
     def from_queue(cls, queue: Any) -> "QueueOptions":

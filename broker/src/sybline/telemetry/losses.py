@@ -9,13 +9,14 @@ from typing import Final
 
 import structlog
 
-from sybline.state_machine.queues.deaths import DELIVERY_LIMIT
+from sybline.state_machine.queues.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
+from sybline.state_machine.queues.removal import CYCLE
 from sybline.state_machine.state import Loss, Losses
 
 LOSS_LOG_S: Final = 5.0
 ROUTINE_LOG_S: Final = 300.0
 LOSS_LINES_MAX: Final = 20
-_ROUTINE_REASONS: Final = ("expired", "overflow", "cycle")
+_ROUTINE_REASONS: Final = (EXPIRED, OVERFLOW, CYCLE)
 
 log = structlog.get_logger(__name__)
 

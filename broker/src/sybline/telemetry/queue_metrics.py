@@ -13,10 +13,11 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.queue_options import fill_ratios
+from sybline.state_machine.queues.deaths import EXPIRED, OVERFLOW
+from sybline.state_machine.queues.overflow import SKIPPED
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
-from sybline.state_machine.replies import Reason
 from sybline.telemetry.exposition import Family, label_text, write_family
 
 OTHER: Final = "_other"
@@ -26,7 +27,7 @@ _MESSAGES: Final = Family("sybline_queue_messages", "gauge", "Messages in the qu
 _AGE: Final = Family(
     "sybline_queue_oldest_message_age_seconds",
     "gauge",
-    "Age of the oldest message in the queue, in any state, to the second. 0 if the queue is empty.",
+    "Age of the oldest message in the queue, in any state but scheduled, to the second. 0 if there is none.",
 )
 _UNACKED_AGE: Final = Family(
     "sybline_queue_oldest_unacked_age_seconds",
@@ -41,7 +42,7 @@ _FILL: Final = Family(
 )
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
 _NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
-_NO_SKIPS: Final = {Reason.SKIPPED.value: 0}
+_NO_SKIPS: Final = {SKIPPED: 0}
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
     (
         Family("sybline_queue_backlog", "gauge", "Ready plus unacked messages: the number to scale consumers by."),
@@ -153,7 +154,7 @@ def _expected_losses(queue: QueueStats, *, has_target: bool) -> dict[str, int]:
     policy = queue.policy
     if has_target != bool(queue.dead_letters or policy.routes_dead_letters):
         return {}
-    implied = {"expired": policy.message_ttl_ms > 0, "overflow": policy.overflow == "drop_oldest"}
+    implied = {EXPIRED: policy.message_ttl_ms > 0, OVERFLOW: policy.overflow == "drop_oldest"}
     return {reason: 0 for reason, is_implied in implied.items() if is_implied}
 
 

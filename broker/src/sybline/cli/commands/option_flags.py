@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from sybline.cli.arguments import parse_text, whole_number
-from sybline.queue_options import Choice, Duration, Flag, Limit, Number, QueueField
+from sybline.queue_options import Choice, Duration, Flag, Limit, Name, Number, QueueField
 from sybline.util.text import trim
 
 
@@ -16,6 +16,9 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
     for each in fields:
         default = "unchanged" if is_change else _describe_default(each)
         group.add_argument(*each.flags, dest=each.name, help=f"{each.help} (default: {default})", **_value_of(each))
+        if is_change and isinstance(each, Name):  # No flag accepts an empty value.
+            flag = each.flags[0].replace("--", "--no-", 1)
+            group.add_argument(flag, dest=each.name, action="store_const", const="", help=f"remove {each.flags[0]}")
 
 
 def _describe_default(field: QueueField) -> str:

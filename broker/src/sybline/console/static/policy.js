@@ -57,7 +57,4 @@ export const policyOf = (given, options) =>
 
 /** Return the changes in a form as arguments of `command`. */
 export const policyFlags = (given, options) =>
-  changed(given, options).map(([{ flag }, value]) => {
-    if (value === false) return [flag.replace("--", "--no-"), true];
-    return value === "" ? [`${flag}=`, true] : [flag, value];
-  });
+  changed(given, options).map(([{ flag }, value]) => (value ? [flag, value] : [flag.replace("--", "--no-"), true]));
