@@ -133,7 +133,7 @@ integration: sync  ## tests with real processes on loopback
 explore: sync  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)
 
-sim: sync  ## simulator: N=runs (default 1000), SEED=one seed to reproduce, CONFIG=name, JOBS=n
+sim: sync  ## simulator: N=runs (default 1000), SEED=one seed to reproduce, CONFIG=names with commas, JOBS=n
 	$(BIN)/python -m tests.simulation.run $(if $(SEED),--seed $(SEED) --runs 1,--runs $(or $(N),1000)) $(if $(CONFIG),--config $(CONFIG)) \
 	  $(if $(VIRTUAL_S),--seconds $(VIRTUAL_S)) $(if $(JOBS),--jobs $(JOBS))
 

@@ -37,6 +37,9 @@ class Application(Protocol):
     def ask(self, rng: random.Random) -> None:
         """Do what a client asks of this member."""
 
+    def probe(self, rng: random.Random) -> None:
+        """Write something, to see whether the cluster has healed."""
+
     def change_members(
         self, change: MemberChange, version: int, *, force: bool, done: Callable[[object], None]
     ) -> None:

@@ -6,10 +6,9 @@ changes and broken connections; it must be applied once, and its caller gets exa
 
 import random
 import struct
-import traceback
 from collections.abc import Callable
 from functools import partial
-from typing import cast
+from typing import cast, get_args
 
 from sybline.delivery.batcher import Batcher
 from sybline.errors import NotApplied, OutcomeUnknown, SyblineError
@@ -34,16 +33,18 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     OpenSession,
     RaiseVersion,
-    RenewAll,
 )
+from sybline.state_machine.commands.batches import ConsumerCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import OpenEdge
+from tests.simulation.audit import Audit
+from tests.simulation.features import Features
 from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host
 from tests.simulation.questions import Questions
-from tests.simulation.streams import Consumer, Heard, Messages, Producer, Program
+from tests.simulation.streams import Consumer, Heard, Producer, Program
 from tests.simulation.violation import Violation
 from tests.simulation.watched import WatchedNode
 from tests.simulation.wire import Wire
@@ -57,15 +58,22 @@ DEADLINE_S = (0.5, 6.0)
 READ_RATE = 0.4
 LEAVE_RATE = 0.05  # of callers that do not wait for the answer
 STREAM_RATE = 0.4  # of what clients do
+_CONSUMER_COMMANDS = get_args(ConsumerCommand)
 
 
 def _ignore(outcome: object) -> None: ...
 
 
-def programs() -> list[Program]:
-    """Return the programs of a run that use streams. They outlive the members that they use."""
-    producers = [Producer(CALLER, QUEUE, name) for name in (b"one", b"other")]
-    return [*producers, *(Consumer(CALLER, QUEUE, number) for number in (1, 2))]
+class Workload:
+    """The programs of a run and the check of their results. They outlive the members that they use."""
+
+    def __init__(self, history: History, rng: random.Random, plain_rate: float) -> None:
+        """`plain_rate`: the share of client actions that use the plain queue besides the delivery features."""
+        self.plain_rate = plain_rate
+        producers = [Producer(CALLER, QUEUE, name) for name in (b"one", b"other")]
+        self.streams: list[Program] = [*producers, *(Consumer(CALLER, QUEUE, number) for number in (1, 2))]
+        self.features = Features(CALLER, rng)
+        self.audit = Audit(history, QUEUE)
 
 
 class _CallOutcome:
@@ -121,13 +129,14 @@ class _EntryOutcome:
 class BrokerClients:
     """The clients of one member in one life of its process, and what serves them; an Application."""
 
-    def __init__(self, host: Host, history: History, streams: list[Program]) -> None:
+    def __init__(self, host: Host, history: History, workload: Workload) -> None:
         self._host = host
         self._history = history
-        self._streams = streams
+        self._workload = workload
         self._counters = Counters()
         self.state = MachineState(factory=StateMachine, replied=self._replied, counters=self._counters)
         self._open: dict[int, tuple[Write, Heard]] = {}  # by sequence
+        self._is_setting_up = False
         self._publishes, self._commands = Batcher(EnqueueBatch), Batcher(ConsumerBatch)
 
     def started(self, node: WatchedNode) -> None:
@@ -176,15 +185,36 @@ class BrokerClients:
     def ask(self, rng: random.Random) -> None:
         if rng.random() < READ_RATE:
             self._read(rng)
-        command = self._missing()
-        if command is not None:
-            self.propose(command, rng)
+        if self._missing() is not None:
+            self._set_up(rng)
             return
+        self._workload.features.ask(self, self.state.machine, self._log_time.now_ms(), rng)
+        if rng.random() < self._workload.plain_rate:
+            self._use_plain_queue(rng)
+        for batcher in (self._publishes, self._commands):
+            batcher.flush(partial(self._add, rng), self.state.machine.version)
+
+    def probe(self, rng: random.Random) -> None:
+        self.propose(self._missing() or batch(CALLER, (QUEUE, b"probe")), rng)
+
+    def _set_up(self, rng: random.Random) -> None:
+        """Propose what is missing, one command after the other, so that a short run has time left for messages."""
+        command = self._missing()
+        if command is None or self._is_setting_up:
+            return
+
+        def go_on(outcome: object) -> None:
+            self._is_setting_up = False
+            if not isinstance(outcome, SyblineError):
+                self._host.later(0.0, partial(self._set_up, rng))
+
+        self._is_setting_up = True
+        self.propose(command, rng, go_on)
+
+    def _use_plain_queue(self, rng: random.Random) -> None:
         if rng.random() < STREAM_RATE:
-            for program in self._streams:
+            for program in self._workload.streams:
                 program.ask(self, rng)
-            for batcher in (self._publishes, self._commands):
-                batcher.flush(partial(self._add, rng), self.state.machine.version)
             return
         for _ in range(rng.choice((1, 1, 2, 5))):
             self.propose(batch(CALLER, (QUEUE, bytes(rng.choice((0, 10, 200))))), rng)
@@ -196,7 +226,7 @@ class BrokerClients:
 
     def submit(self, command: AnyCommand, rng: random.Random, heard: Heard) -> None:
         """Add a program's command to the next batch. Its random weight ends some batches early."""
-        if isinstance(command, RenewAll):
+        if not isinstance(command, (Enqueue, *_CONSUMER_COMMANDS)):
             self.propose(command, rng, heard)
         else:
             batcher = self._publishes if isinstance(command, Enqueue) else self._commands
@@ -276,7 +306,7 @@ class BrokerClients:
         assert index is not None
         self._history.applied(self._host.member, index, tag)
         forgotten = isinstance(reply, Rejected) and reply.reason is Reason.REPLY_FORGOTTEN
-        self._history.replied(tag, reply, forgotten=forgotten)
+        self._history.replied(index, self.state.machine.now_ms, reply, forgotten=forgotten)
         self._is_stamped = True
         if origin == self._proposals.origin:
             self._proposals.applied(sequence, reply)
@@ -328,16 +358,5 @@ class BrokerClients:
         return not len(self._proposals) and not len(self._reads)
 
     def check_settled(self) -> None:
-        machine = self.state.machine
-        try:
-            machine.check_invariants()
-        except AssertionError as error:
-            raise Violation("state", "".join(traceback.format_exception(error))) from error
         self._host.check_bodies(self.state)
-        self._history.same_state(self._host.member, self._node.applied_index, machine.dump())
-        messages = Messages()
-        for command, reply in self._history.carried_out():
-            messages.apply(command, reply)
-        stats = machine.queue(QUEUE)
-        if stats is not None and (stats.ready, stats.leased) != messages.ready_and_leased():
-            raise Violation("queue", f"{stats} differs from {messages.ready_and_leased()}, which the replies add up to")
+        self._workload.audit.check(self._host.member, self._node.applied_index, self.state.machine)

@@ -5,10 +5,12 @@ from dataclasses import dataclass, field
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
+from tests.simulation.features import BOUNDS as SHORT_SUBSCRIPTIONS
 
 QUICK = Timing(election_s=0.3, heartbeat_s=0.08, disconnect_jitter_s=(0.01, 0.06), fast_retry_s=(0.03, 0.1))
 SMALL = JournalOptions(segment_bytes=2_000, recent_bytes=6_000, margin_entries=20, margin_bytes=6_000)
 TINY = JournalOptions(segment_bytes=700, recent_bytes=3_000, margin_entries=3, margin_bytes=2_000)
+ROOMY = JournalOptions(segment_bytes=8_000, recent_bytes=6_000, margin_entries=3, margin_bytes=2_000)
 SMALL_LAG = {"CAUGHT_UP_LAG_ENTRIES_MAX": 6, "NOTIFY_REMOVED_S": 1}
 SMALL_CHUNKS = {
     "INSTALL_CHUNK_BYTES": 400,
@@ -51,8 +53,10 @@ class Configuration:
     sync_s: float = 0.0  # that each sync takes on average; the loop waits for those of votes
     bounds: dict[str, int] = field(default_factory=dict)  # of `limits` or of the node, made small
     is_hasty: bool | None = None  # without pre-vote and stickiness; None: in half of the runs
-    product_state: bool = False
+    product_state: bool = False  # The state machine runs, and clients use all delivery features.
+    plain_rate: float = 1.0  # With `product_state`, the share of client actions that also use a plain queue.
     administration: Administration | None = None
+    last_power_loss_rate: float = 0.5  # The share of runs that end with a power loss of all members.
     ambush_rate: float = 0.0  # of the steps of each change of the membership
 
 
@@ -151,8 +155,34 @@ CONFIGURATIONS: dict[str, Configuration] = {
         options=TINY,
         checkpoint=CheckpointDistance(entries=25),
         product_state=True,
-        bounds={"INSTALL_CHUNK_BYTES": 700, "APPLY_ENTRIES_PER_TICK": 2},
+        bounds={"INSTALL_CHUNK_BYTES": 700, "APPLY_ENTRIES_PER_TICK": 2, **SHORT_SUBSCRIPTIONS},
         administration=Administration(gap_s=0.5),
+    ),
+    "delivery": Configuration(
+        faults=("crash", "crash_leader", "power", "stop", "cut_off", "break_one", "transfer", "jump"),
+        gap_s=0.5,
+        lasts_s=(0.1, 0.8),
+        seconds=2.0,
+        rate=14.0,
+        options=ROOMY,
+        product_state=True,
+        plain_rate=0.1,
+        last_power_loss_rate=0.1,
+        bounds=SHORT_SUBSCRIPTIONS,
+    ),
+    # The cheapest run of the delivery features: a single member, which recovers from its log and checkpoints.
+    "delivery-alone": Configuration(
+        faults=("crash", "power", "stop", "crash_soon", "jump"),
+        gap_s=0.8,
+        lasts_s=(0.1, 0.8),
+        members=1,
+        seconds=2.0,
+        rate=12.0,
+        options=ROOMY,
+        product_state=True,
+        plain_rate=0.0,
+        bounds=SHORT_SUBSCRIPTIONS,
+        last_power_loss_rate=0.1,
     ),
     "everything": Configuration(
         faults=(*PROCESSES, *NETWORK, "pause", "jump", "transfer", "power_all", "sync_error", "full_disk"),

@@ -4,10 +4,13 @@ Positions are log indexes. Knows nothing of Raft: only that all members apply th
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from operator import itemgetter
+from typing import NamedTuple
 
+from sybline import limits
+from sybline.state_machine.commands import ConsumerBatch, Enqueue, EnqueueBatch, Tick
+from sybline.state_machine.replies import Replies
 from tests.simulation.violation import Violation
 
 Tag = bytes
@@ -30,6 +33,15 @@ class Read:
     answers: int = 0
 
 
+class Applied(NamedTuple):
+    """One command that took effect, alone or in a batch."""
+
+    now_ms: int  # log time
+    first_position: int  # of its messages, if it is a publish
+    command: object
+    reply: object
+
+
 @dataclass
 class History:
     """All writes and reads of one run."""
@@ -44,6 +56,7 @@ class History:
         self._refused: set[Tag] = set()
         self._commands: dict[Tag, object] = {}
         self._replies: dict[Tag, object] = {}
+        self._times_ms: dict[int, int] = {}  # by index
         self._dumps: dict[int, bytes] = {}
         self.acknowledged: list[Write] = []
 
@@ -102,16 +115,28 @@ class History:
         write.outcome = outcome
         self.totals[outcome] += 1
 
-    def replied(self, tag: Tag, reply: object, *, forgotten: bool) -> None:
+    def replied(self, index: int, now_ms: int, reply: object, *, forgotten: bool) -> None:
         """The state answered a command: the first reply is the only one, however often it is repeated (P-9)."""
+        tag, self._times_ms[index] = self._tags[index], now_ms
         first = self._replies.setdefault(tag, reply)
-        if first != reply and not forgotten:
+        if first != reply and not forgotten and not isinstance(self._commands[tag], Tick):
             raise Violation("applied twice", f"{tag.hex()}: {first}, then {reply}")
 
-    def carried_out(self) -> Iterable[tuple[object, object]]:
-        """Return all commands that were applied, in order, each once and with its reply."""
-        for tag, _ in sorted(self.index_of.items(), key=itemgetter(1)):
-            yield self._commands[tag], self._replies[tag]
+    def carried_out(self, after: int) -> Iterator[Applied]:
+        """Yield the commands after an index in order, with batches unpacked. Only a tick takes effect twice."""
+        for index, tag in self.in_order():
+            command, reply = self._commands[tag], self._replies[tag]
+            if index <= after or (self.index_of[tag] != index and not isinstance(command, Tick)):
+                continue
+            position = index * limits.BATCH_MESSAGES_MAX
+            if not isinstance(command, EnqueueBatch | ConsumerBatch):
+                yield Applied(self._times_ms[index], position, command, reply)
+                continue
+            if not isinstance(reply, Replies):
+                raise Violation("batch rejected", repr(reply))
+            for each, each_reply in zip(command.commands, reply.replies, strict=True):
+                yield Applied(self._times_ms[index], position, each, each_reply)
+                position += sum(run.count for run in each.runs) if isinstance(each, Enqueue) else 0
 
     def same_state(self, member: int, index: int, dump: bytes) -> None:
         """All members have the same state at the same index."""

@@ -3,6 +3,7 @@
 import argparse
 import gc
 import json
+import signal
 import sys
 import time
 from collections import Counter
@@ -11,10 +12,12 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.simulation.audit import COUNTED
 from tests.simulation.configurations import CONFIGURATIONS
 from tests.simulation.simulation import simulate
 
 PROGRESS_S = 20.0
+INTERRUPTED = 130  # The exit status that shells use for SIGINT.
 REPORTED = (
     "acknowledged",
     "unknown",
@@ -40,6 +43,11 @@ REPORTED = (
     "disks lost",
     "connections",
     "frames",
+    *COUNTED.values(),
+    "messages with marks",
+    "of them delivered",
+    *(f"dead letters ({reason})" for reason in ("expired", "overflow", "discarded", "delivery_limit")),
+    "runs with delivery commands",
 )
 Work = tuple[str, int, float | None]  # configuration, seed, seconds
 
@@ -63,11 +71,14 @@ class Sums:
     virtual_s: float = 0.0
     totals: "Counter[str]" = field(default_factory=Counter)
     violations: list[Result] = field(default_factory=list)
+    last_seeds: dict[str, int] = field(default_factory=dict)  # by configuration
 
     def add(self, result: Result) -> None:
         self.runs += 1
         self.virtual_s += result.virtual_s
         self.totals.update(result.totals)
+        self.totals["runs with delivery commands"] += bool(result.totals.get("messages with marks"))
+        self.last_seeds[result.name] = result.seed
         if result.violation is not None:
             self.violations.append(result)
 
@@ -76,6 +87,7 @@ class Sums:
         parts = [f"{name} {self.totals[name]:,}" for name in REPORTED if self.totals[name]]
         return (
             f"{self.runs:,} runs, {len(self.violations)} with a violation, "
+            f"complete up to seed {min(self.last_seeds.values(), default='none')}, "
             f"{self.virtual_s / 3600:.1f} virtual hours: {', '.join(parts)}"
         )
 
@@ -117,26 +129,35 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=len(CONFIGURATIONS))
     parser.add_argument("--seed", type=int, default=0, help="the first seed of each configuration")
-    parser.add_argument("--config", default="all", help=f"all, or one of: {', '.join(CONFIGURATIONS)}")
+    parser.add_argument("--config", nargs="+", default=["all"], help=f"all, or some of: {', '.join(CONFIGURATIONS)}")
     parser.add_argument("--seconds", type=float, help="virtual seconds under faults in each run")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--json", type=Path, help="write the totals to this file as well")
     arguments = parser.parse_args()
-    if arguments.config != "all" and arguments.config not in CONFIGURATIONS:
-        parser.error(f"no configuration is called {arguments.config!r}")
-    names = list(CONFIGURATIONS) if arguments.config == "all" else [arguments.config]
-    runs = max(arguments.runs, len(names)) if arguments.config == "all" else arguments.runs
+    names = [name for word in arguments.config for name in word.split(",")]
+    if names == ["all"]:
+        names = list(CONFIGURATIONS)
+    for name in names:
+        if name not in CONFIGURATIONS:
+            parser.error(f"no configuration is called {name!r}")
+    work = work_of(names, arguments.seed, max(arguments.runs, len(names)), arguments.seconds)
     sums, shown_s = Sums(), time.monotonic()
-    for result in results_of(work_of(names, arguments.seed, runs, arguments.seconds), arguments.jobs):
-        sums.add(result)
-        if result.violation is not None:
-            report(result, arguments.seconds)
-        if time.monotonic() - shown_s > PROGRESS_S:
-            shown_s = time.monotonic()
-            print(sums.line(), flush=True)
-    print(sums.line(), flush=True)
-    if arguments.json is not None:
-        arguments.json.write_text(json.dumps({"runs": sums.runs, **sums.totals}, indent=1) + "\n")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        for result in results_of(work, arguments.jobs):
+            sums.add(result)
+            if result.violation is not None:
+                report(result, arguments.seconds)
+            if time.monotonic() - shown_s > PROGRESS_S:
+                shown_s = time.monotonic()
+                print(sums.line(), flush=True)
+    except KeyboardInterrupt:
+        print("Interrupted.")
+        return 1 if sums.violations else INTERRUPTED
+    finally:
+        print(sums.line(), flush=True)
+        if arguments.json is not None:
+            arguments.json.write_text(json.dumps({"runs": sums.runs, **sums.totals}, indent=1) + "\n")
     return 1 if sums.violations else 0
 
 

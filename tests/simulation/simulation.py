@@ -16,7 +16,7 @@ from sybline.replication.raft.member_changes import draw_cluster_uid
 from tests.simulation.administrator import Administrator
 from tests.simulation.ambush import Ambush
 from tests.simulation.application import Application
-from tests.simulation.broker import BrokerClients, programs
+from tests.simulation.broker import BrokerClients, Workload
 from tests.simulation.checker import Checker
 from tests.simulation.configurations import CONFIGURATIONS, Configuration
 from tests.simulation.disk import UNLIMITED
@@ -76,7 +76,7 @@ class Simulation:
             awaits_commits=self._rng.random() < 0.5,
         )
         self._tags = 0
-        self._programs = programs()
+        self._workload = Workload(self.history, random.Random(f"{seed} workload"), configuration.plain_rate)
         self._seed = seed
         self.hosts: dict[int, Host] = {}
         for member in first.ids:
@@ -136,7 +136,7 @@ class Simulation:
 
     def _application(self, host: Host) -> Application:
         if self._configuration.product_state:
-            return BrokerClients(host, self.history, self._programs)
+            return BrokerClients(host, self.history, self._workload)
         return TagClients(host, self.history, self._next_tag)
 
     def _next_tag(self) -> int:
@@ -162,7 +162,7 @@ class Simulation:
         self.heal()
         self._agree()
         self._leave_alone()
-        if self._rng.random() < 0.5:
+        if self._rng.random() < self._configuration.last_power_loss_rate:
             for host in self.hosts.values():
                 host.crash(power=True)
             self._agree()
@@ -222,7 +222,7 @@ class Simulation:
         if not leaders:
             return None
         host = max(leaders, key=lambda host: host.running()[0].term)
-        host.act(lambda: host.running()[1].ask(self._rng))
+        host.act(lambda: host.running()[1].probe(self._rng))
         return self.history.last_acknowledged
 
     def _counted(self) -> list[Host]:

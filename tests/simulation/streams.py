@@ -20,10 +20,8 @@ from sybline.state_machine.commands import (
     Caller,
     Checkout,
     CloseSession,
-    ConsumerBatch,
     Discard,
     Enqueue,
-    EnqueueBatch,
     EnqueueFrame,
     EnqueueRun,
     Nack,
@@ -38,9 +36,9 @@ from sybline.state_machine.replies import (
     Done,
     Enqueued,
     Rejected,
-    Replies,
     Reply,
 )
+from tests.simulation.history import Applied
 from tests.simulation.violation import Violation
 
 FRAMES_UNDER_WAY_MAX = 8
@@ -185,32 +183,31 @@ class Consumer(Program):
 
 
 class Messages:
-    """What the log says of each message: stored once, held by one consumer at a time, gone once it is settled."""
+    """What the log says of each message of a plain queue: stored once, held by one consumer, gone once settled."""
 
-    def __init__(self) -> None:
+    def __init__(self, queue: str) -> None:
+        self._queue = queue
         self.holders: dict[int, bytes] = {}  # of the messages that are there, by position; b"": it is not leased
         self._newest: dict[bytes, int] = {}  # sequence of each producer
 
-    def apply(self, command: AnyCommand, reply: object, number: int = 0) -> None:
-        """Follow a command that was applied for the first time. `number` is that of its first message in its entry."""
-        if isinstance(command, EnqueueBatch | ConsumerBatch):
-            if not isinstance(reply, Replies):
-                raise Violation("batch rejected", repr(reply))
-            for each, each_reply in zip(command.commands, reply.replies, strict=True):
-                self.apply(each, each_reply, number)
-                number += sum(run.count for run in each.runs) if isinstance(each, Enqueue) else 0
-        elif isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
+    def apply(self, applied: Applied) -> None:
+        """Follow a command that was applied for the first time."""
+        _, first, command, reply = applied
+        if isinstance(command, Enqueue) and command.routing_keys != (self._queue,):
+            return
+        if isinstance(command, Checkout | Ack | Nack | Discard) and command.queue != self._queue:
+            return
+        if isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
             if isinstance(command, EnqueueFrame):
                 self._check_order(command)
-            first = reply.index * limits.BATCH_MESSAGES_MAX + number
             self.holders.update(dict.fromkeys(range(first, first + sum(run.count for run in command.runs)), b""))
         elif isinstance(command, Checkout) and isinstance(reply, CheckedOut):
-            for position in _positions(reply.deliveries):
+            for position in positions_of(reply.deliveries):
                 if self.holders.get(position) != b"":
                     raise Violation("delivered again", f"{position} to {command.caller}: {self.holders.get(position)}")
                 self.holders[position] = command.caller.consumer
         elif isinstance(command, Ack | Nack | Discard) and isinstance(reply, AckResult):
-            for position in set(_positions(command.ranges)) - set(_positions(reply.failed)):
+            for position in set(positions_of(command.ranges)) - set(positions_of(reply.failed)):
                 if self.holders.get(position) != command.caller.consumer:
                     continue  # the same answer again
                 if isinstance(command, Nack):
@@ -234,5 +231,6 @@ class Messages:
         self._newest[frame.producer] = frame.sequence
 
 
-def _positions(ranges: Iterable[Delivery | PositionRange | AckFailure]) -> list[int]:
+def positions_of(ranges: Iterable[Delivery | PositionRange | AckFailure]) -> list[int]:
+    """Return the positions of all messages of these ranges."""
     return [position for each in ranges for position in range(each.position, each.position + each.count)]

@@ -155,6 +155,9 @@ class TagClients:
 
         self._node.propose(tag + body, refused)
 
+    def probe(self, rng: random.Random) -> None:
+        self.ask(rng)
+
     def change_members(
         self, change: MemberChange, version: int, *, force: bool, done: Callable[[object], None]
     ) -> None:

@@ -58,19 +58,24 @@ from sybline.state_machine.commands import (
     RenewAll,
     RenewPasswordHash,
     RenewSession,
+    RenewSubscriptions,
     ReplaceRole,
     ResetAccess,
+    SetClock,
     SetPassword,
     SetQueueAccess,
     SetQueueOwner,
+    Subscribe,
     Tick,
     UnassignRole,
     Unbind,
+    Unsubscribe,
 )
 from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.replies import SessionOpened
+from tests.support.delivery_options import changed_policy, random_marks, random_policy
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, ranges_of
 
 Log = list[tuple[Meta, AnyCommand]]
@@ -81,6 +86,7 @@ ROLES = ("ADMIN", "PRODUCER", "CONSUMER", "narrow")
 LEASE_MS = 20_000
 DEARER = replace(PASSWORD, cost_p=3)
 PROCESS = b"process1"
+TARGETS = (("x", ""), ("y", "k1"), ("", "k2"))  # of dead letters
 PREAMBLE = 8  # commands that make people; none of them is a repeat
 
 
@@ -108,6 +114,7 @@ class CommandLog:
             (self._administer_people, 2),
             (self._manage, 3),
             (self._route, 4),
+            (self._use_delivery_features, 6),
             (self._login, 2),
             (self._logout, 2),
             (self._publish_from_outside, 1),
@@ -188,8 +195,11 @@ class CommandLog:
         newest = self._frames.get((caller.user, producer), 0)
         sequence = max(1, newest + rng.choice((0, 1, 1, 1, 1, 2)))
         self._frames[caller.user, producer] = sequence
+        frame = frame_of(published)
+        if self._machine.version >= SetClock.since and rng.random() < 0.5:
+            frame = replace(frame, marks=tuple(random_marks(rng, self._now_ms) for _ in frame.runs))
         return replace(
-            frame_of(published),
+            frame,
             producer=producer,
             sequence=sequence,
             after=sequence - 1,
@@ -239,15 +249,44 @@ class CommandLog:
             return rng.choice((renew, renew, AnnounceConsumers(PROCESS, rng.choice(QUEUES), 2)))
         for _ in range(rng.randint(2, 6)):
             login, queue = self._caller(), rng.choice("ab")
-            holder = Caller(login.user, b"%d%-7s" % (rng.randint(0, 2), login.user.encode()) + PROCESS)
+            holder = self._stream_of(login)
             held = [each.position for each in self._machine.peek(queue, 0, holder.consumer)] if self._has(queue) else []
             ranges = ranges_of(rng.sample(held, rng.randint(1, len(held))) if held else self._some_positions())
             lease = Checkout(
                 holder, queue, rng.randint(1, 4), rng.choice((50, 1 << 20)), LEASE_MS, login=login.consumer
             )
             ack, close = Ack(holder, queue, ranges, True, True), CloseSession(holder, rng.random() < 0.5)
-            commands += rng.choices((lease, ack, close, self._checkout(), self._answer()), (6, 6, 1, 1, 1))
+            others = self._subscription(login, holder, queue), self._checkout(), self._answer()
+            commands += rng.choices((lease, ack, close, *others), (6, 6, 1, 3, 1, 1))
         return ConsumerBatch(tuple(commands))
+
+    def _stream_of(self, login: Caller) -> Caller:
+        return Caller(login.user, b"%d%-7s" % (self._rng.randint(0, 2), login.user.encode()) + PROCESS)
+
+    def _subscription(self, login: Caller, stream: Caller, queue: str) -> AnyCommand:
+        if self._rng.random() < 0.3:
+            return Unsubscribe(queue, stream.consumer, self._rng.choice((0, 5_000)))
+        return Subscribe(login, queue, stream.consumer, self._rng.choice(("", "name")))
+
+    def _use_delivery_features(self) -> AnyCommand:
+        if self._machine.version < SetClock.since:
+            return Tick()
+        rng, caller, queue = self._rng, self._caller(), self._rng.choice("ab")
+        stats = self._machine.queue(queue)
+        if stats is None:
+            policy = random_policy(rng, TARGETS)
+            has_dlq = not policy.routes_dead_letters and rng.random() < 0.7
+            return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, policy)
+        policy = changed_policy(rng, stats.policy, () if stats.dead_letters else TARGETS)
+        return rng.choice(
+            (
+                ConfigureQueue(caller, queue, stats.size, stats.retry_limit, rng.choice((0, 40)), policy),
+                SetClock(rng.choice((-2_000, 0, 300, 20_000))),
+                self._subscription(caller, self._stream_of(caller), queue),
+                RenewSubscriptions(PROCESS),
+                self._publish_frame(),
+            )
+        )
 
     def _has(self, queue: str) -> bool:
         return self._machine.ready_messages(queue) is not None

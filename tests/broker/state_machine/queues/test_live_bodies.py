@@ -1,6 +1,7 @@
 """Which bodies the queues need: told by ranges and in slices, it is what the whole state says."""
 
 import random
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from sybline import limits
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.live_bodies import live_bodies, needs_body
+from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.sizes import average_size
 from tests.support.command_log import build_log
@@ -16,20 +18,20 @@ from tests.support.replicas import Replicas
 PER_ENTRY = limits.BATCH_MESSAGES_MAX
 
 
-def held_by(queue: Queue) -> dict[int, int]:
-    """Return the body sizes of all messages of a queue, by position."""
-    found: dict[int, int] = {}
+def held_by(queue: Queue) -> Iterator[tuple[int, int]]:
+    """Yield the body position and size of each message of a queue. A copy (D-10) counts as the queue's average."""
     for span in queue.ranges():
         for key in range(span.key, span.end):
-            found[queue.moves.body_position(key)] = average_size(span.size_bytes)
-    return found
+            is_copy = queue.moves.position(key) >= COPY
+            size = queue.bytes // queue.total if is_copy else average_size(span.size_bytes)
+            yield queue.moves.body_position(key), size
 
 
 def needed_by(machine: StateMachine) -> dict[int, set[int]]:
     """Return the sizes of all needed bodies, by position. Queues may know an average instead of the size."""
     found: dict[int, set[int]] = {}
     for queue in machine._state.queues.values():
-        for position, size in held_by(queue).items():
+        for position, size in held_by(queue):
             found.setdefault(position, set()).add(size)
     return found
 

@@ -1,0 +1,49 @@
+"""Random queue policies and marks that the API would accept, with durations of milliseconds to a minute."""
+
+import random
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from sybline.state_machine.commands import Marks
+from sybline.state_machine.policy import QueuePolicy
+
+
+def random_policy(rng: random.Random, targets: Sequence[tuple[str, str]]) -> QueuePolicy:
+    """Return a policy. `targets` has the exchanges and routing keys to which it may send dead letters."""
+    exchange, key = rng.choice([("", ""), *targets])
+    is_exclusive, deletes_itself = rng.random() < 0.1, rng.random() < 0.1
+    return QueuePolicy(
+        message_ttl_ms=rng.choice((0, 0, 10, 4_000, 40_000)),
+        overflow=rng.choice(("skip", "drop_oldest", "reject")[: 2 if is_exclusive or deletes_itself else 3]),
+        max_priority=rng.choice((0, 2)),
+        retry_delay_ms=rng.choice((0, 0, 1_000)),
+        retry_delay_max_ms=rng.choice((2_200, 60_000)),
+        retry_factor=rng.choice((1, 2, 3)),
+        retry_jitter_percent=rng.choice((0, 20)),
+        dead_letter_exchange=exchange,
+        dead_letter_routing_key=key,
+        single_active_consumer=rng.random() < 0.2,
+        exclusive=is_exclusive,
+        auto_delete=deletes_itself,
+        expires_ms=40_000 if rng.random() < 0.15 else 0,
+    )
+
+
+def changed_policy(rng: random.Random, policy: QueuePolicy, targets: Sequence[tuple[str, str]]) -> QueuePolicy:
+    """Return a policy that an existing queue may change to."""
+    new = random_policy(rng, targets)
+    overflow = policy.overflow if policy.exclusive or policy.auto_delete else new.overflow
+    fixed = {"max_priority": policy.max_priority, "exclusive": policy.exclusive, "auto_delete": policy.auto_delete}
+    return replace(new, overflow=overflow, **fixed)
+
+
+def random_marks(rng: random.Random, wall_ms: int) -> Marks:
+    later = rng.random()
+    return Marks(
+        delay_ms=rng.choice((1, 1_000, 5_000)) if later < 0.2 else 0,
+        deliver_at_ms=wall_ms + rng.choice((-5, 1_000, 5_000, 5_000, 10**10)) if later > 0.9 else 0,
+        ttl_ms=rng.choice((0, 0, 0, 1, 1_000, 20_000)),
+        priority=rng.choice((0, 0, 1, 2, 200)),
+        group=rng.choice(("", "", "g", "h")),
+    )
