@@ -94,6 +94,7 @@ nav:
       - operations/backup.md
       - operations/disk-snapshots.md
       - operations/queues.md
+      - operations/clocks.md
       - operations/certificates.md
       - operations/proxies.md
       - operations/redis.md

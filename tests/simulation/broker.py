@@ -17,6 +17,7 @@ from sybline.replication.calls.leader_route import Intake, LeaderRoute
 from sybline.replication.calls.log_time import LogTime
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.calls.peer_calls import PeerCalls
+from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
@@ -168,6 +169,7 @@ class BrokerClients:
             proposals=self._proposals,
             reads=self._reads,
             pressure=Pressure(frozenset()),
+            peer_clocks=PeerClocks(clock=host.clock, send=lambda *_: None, known_state_version=lambda _peer: 0),
             leader_calls=self._questions,
             administration=self._questions.administration,
             edge=cast(FailStopEdge, OpenEdge()),

@@ -5,6 +5,7 @@ Others get a place here, and draw a number. `Root` writes commands that the stat
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -75,6 +76,15 @@ class Durations(NoObserver):
         self.checkpoints.append(seconds)
 
 
+class MovableClock(SystemClock):
+    """The clocks of this machine, with a wall clock that a test can move."""
+
+    ahead_ms = 0
+
+    def wall_ms(self) -> int:
+        return super().wall_ms() + self.ahead_ms
+
+
 class Group:
     """The members of one cluster; those that run are in `running`."""
 
@@ -97,6 +107,7 @@ class Group:
         self.ports = {member: free_port() for member in range(1, size + 1)}
         self.first = tuple(self.ports)
         self.running: dict[int, Member] = {}  # by place
+        self.clocks: defaultdict[int, MovableClock] = defaultdict(MovableClock)  # by place
         self.deaths: dict[int, list[str]] = {member: [] for member in self.ports}
 
     # --- members ---
@@ -135,7 +146,7 @@ class Group:
         )
         return Member(
             settings,
-            clock=SystemClock(),
+            clock=self.clocks[member],
             on_note=self._on_note(member),
             observer=self._observer,
             die=self.deaths[member].append,
@@ -204,8 +215,8 @@ class Group:
     async def leader(self) -> Member:
         """Wait until the running members agree on one of them that is ready to lead, and return it.
 
-        If all members run, wait also until they have the latest version of the state: the leader raises it soon after
-        the start, and the entry for it would come in the middle of a test.
+        If all members run, wait also until they have the latest version of the state, and its clock: the leader sets
+        both soon after the start, and the entries for them would come in the middle of a test.
         """
 
         def found() -> Member | None:
@@ -220,7 +231,9 @@ class Group:
             leader = next((m for m in members if m.status().member in leaders), None)
             if leader is None or len(members) < len(leader.membership().configuration.ids):
                 return leader
-            return leader if all(member.machine.version == versions.KNOWN for member in members) else None
+            machines = [member.machine for member in members]
+            is_set = all(each.version == versions.KNOWN and each.calendar.offset_ms is not None for each in machines)
+            return leader if is_set else None
 
         return await wait_for(found, what="one leader", deadline_s=DEADLINE_S)
 

@@ -36,6 +36,7 @@ class MemoryMembership:
         self.transfers: list[int | None] = []
         # What a test may change:
         self.leading: int | None = OWN
+        self.skews_ms: dict[int, int] = {}  # of the wall clocks
         self.is_committed = True
         self.is_removed = False
         self.lags: dict[int, int] = {}
@@ -109,4 +110,4 @@ class MemoryMembership:
         age_s = 0.0 if info.id == self.leading else self.heard_ages_s.get(info.id, 0.1)
         is_connected = math.isfinite(age_s)
         known_version = self.known_versions.get(info.id, versions.KNOWN) if is_connected else 0
-        return MemberView(info, LAST_INDEX - lag, lag, age_s, is_connected, known_version)
+        return MemberView(info, LAST_INDEX - lag, lag, age_s, is_connected, known_version, self.skews_ms.get(info.id))

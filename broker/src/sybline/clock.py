@@ -11,7 +11,7 @@ class Clock(Protocol):
         """Return monotonic seconds. Only differences are meaningful."""
 
     def wall_ms(self) -> int:
-        """Return milliseconds since 1970. This clock may jump, so it is used only once, to start log time."""
+        """Return milliseconds since 1970. This clock may jump, so leases and timeouts must not use it."""
 
 
 class SystemClock:

@@ -197,6 +197,7 @@ COMMIT_NOTICE_DELAY_S: Final = (
     0.02  # Commit notifications are batched for this long unless a caller at the follower waits.
 )
 TIMER_S_MIN: Final = 0.001  # The shortest timer, because uvloop rounds timers to milliseconds.
+CLOCK_SKEW_MS_MAX: Final = 5_000  # Wall clocks that differ by at most this much agree (L-10).
 GROUP_COMMIT_LINGER_S: Final = 0.025  # The longest linger for group commit on a busy member.
 WINDOW_ENTRIES_MAX: Final = 4_096  # The most entries in flight to one follower.
 WINDOW_BYTES_MAX: Final = 16 * MIB  # The most bytes in flight to one follower.

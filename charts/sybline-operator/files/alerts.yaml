@@ -168,6 +168,13 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} rejected new settings and keeps the old ones: see its log"
           runbook_url: docs/configuration.md#changing-settings-of-a-running-member
+      - alert: SyblineClocksDiffer
+        expr: max by (namespace, sybline_io_cluster) (abs(sybline_peer_clock_skew_seconds)) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The wall clocks of the members of {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} differ: check NTP on their nodes"
+          runbook_url: docs/operations/clocks.md#finding-a-wrong-clock
       - alert: SyblineElections
         expr: max by (namespace, sybline_io_cluster) (increase(sybline_raft_leader_changes_total[15m])) > 10
         for: 15m

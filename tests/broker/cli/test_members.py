@@ -74,6 +74,14 @@ def test_wrong_arguments_end_with_status_2(arguments: list[str], capsys: pytest.
 
 
 # --- looking ---
+async def test_list_names_a_member_with_a_wrong_clock(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+    api.log.skews_ms = {1: 0, 2: 40, 3: -60_000}
+    assert await run("list") == 0
+    assert capsys.readouterr().out.splitlines()[-1] == (
+        "clocks differ: compared with member 1, member 3 (m3) is 60 s behind; synchronise the clocks with NTP"
+    )
+
+
 async def test_list_names_the_members_that_keep_the_state_at_an_old_version(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -10,6 +10,7 @@ import pytest
 from sybline.clock import SystemClock
 from sybline.membership.configuration import static_configuration
 from sybline.replication.calls.codec import decode_command
+from sybline.replication.calls.leader_commands import LeaderCommands
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.member import Member
 from sybline.replication.raft.messages import RaftMessage, RequestVote, VoteReply
@@ -111,7 +112,9 @@ def test_the_last_of_several_terms_and_votes_is_there_after_a_restart() -> None:
         assert (journal.current_term, journal.voted_for) == (term, vote)
 
 
-async def test_committed_entries_never_change_while_the_leader_does(tmp_path: Path) -> None:
+async def test_committed_entries_never_change_while_the_leader_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
@@ -142,6 +145,7 @@ async def test_committed_entries_never_change_while_the_leader_does(tmp_path: Pa
         await group.equal_states()
         state = (await group.leader()).machine.dump()
         await group.stop()
+        monkeypatch.setattr(LeaderCommands, "correct_clock", lambda _self: None)  # it would change the state
         await group.start()
         await group.leader()
         await group.equal_states()

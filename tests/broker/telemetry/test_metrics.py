@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from sybline import limits, v1
 from sybline.membership.configuration import Configuration, MemberInfo, static_configuration
 from sybline.replication.counters import Counters, Observer, StorageUse
-from sybline.replication.interface import Membership, PeerStatus, ReplicationStatus
+from sybline.replication.interface import Membership, MemberView, PeerStatus, ReplicationStatus
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
@@ -122,7 +122,11 @@ class Member:
         learner = MemberInfo(4, "d", "d:1", voter=False)
         members = (*static_configuration((1, 2, 3)).members, learner)
         configuration = Configuration(5, 1, members)
-        return Membership(configuration, True, 1, 7, 1, False, 0.0, ())
+        views = tuple(
+            MemberView(info, 0, 0, 0.0, True, 3, skew_ms)
+            for info, skew_ms in zip(members, (0, -1_500, None, None), strict=True)
+        )
+        return Membership(configuration, True, 1, 7, 1, False, 0.0, views)
 
     def shortage(self) -> ResourceAlarm | None:
         return ResourceAlarm(1, Resource.MEMORY)
@@ -354,6 +358,12 @@ def test_the_backlog_is_the_ready_and_unacked_messages_and_0_for_an_empty_queue(
     values = page(metrics)
     assert values['sybline_queue_backlog{queue="q"}'] == 3
     assert values['sybline_queue_backlog{queue="empty"}'] == 0
+
+
+def test_the_clock_skew_is_reported_for_each_peer_that_has_told_its_time(metrics: Metrics) -> None:
+    metrics.watch(Member(Machine()))
+    skews = {name: value for name, value in page(metrics).items() if "clock_skew" in name}
+    assert skews == {'sybline_peer_clock_skew_seconds{peer="2"}': -1.5}
 
 
 def test_messages_age_while_nothing_is_applied(metrics: Metrics) -> None:

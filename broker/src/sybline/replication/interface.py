@@ -68,6 +68,7 @@ class MemberView(Struct, frozen=True):
     connected: bool
     # The newest state version that it supports; 0 if it is not connected, or if an older leader was asked.
     known_state_version: int = 0
+    clock_skew_ms: int | None = None  # how far its wall clock is ahead of the observer's; None if unknown
 
 
 class Membership(Struct, frozen=True):

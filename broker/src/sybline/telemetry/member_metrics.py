@@ -245,6 +245,9 @@ _SHORT: Final = Family(
 )
 _RESOURCES: Final = (*(resource.value for resource in Resource), OPEN_FILES)
 _MEMBERS: Final = Family("sybline_members", "gauge", "Cluster members that this member knows, by role.")
+_CLOCK_SKEW: Final = Family(
+    "sybline_peer_clock_skew_seconds", "gauge", "How far a peer's wall clock is ahead of this member's."
+)
 _SESSIONS: Final = Family("sybline_sessions", "gauge", "Active sessions in the cluster.")
 _CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that consumed recently, counted once per queue.")
 _EXCHANGES: Final = Family("sybline_exchanges", "gauge", "Named exchanges in the cluster.")
@@ -259,7 +262,9 @@ def write_member(member: MetricsSource) -> str:
     parts = [write_family(family, [("", read(status))]) for family, read in _OF_STATUS]
     for peer_family, read_peer in _OF_PEERS:
         parts.append(write_family(peer_family, [(labels, read_peer(p)) for labels, p in peers]))
-    parts.append(write_family(_MEMBERS, _count_members(member.membership())))
+    membership = member.membership()
+    parts.append(write_family(_MEMBERS, _count_members(membership)))
+    parts.append(write_family(_CLOCK_SKEW, _clock_skews(membership)))
     parts += [write_family(family, [("", read(member.counters))]) for family, read in _OF_COUNTERS]
     parts += [write_family(family, [("", read(member))]) for family, read in _OF_MEMBER]
     stored = member.storage
@@ -276,6 +281,12 @@ def _count_members(membership: Membership) -> Iterator[tuple[str, int]]:
     voters = sum(info.voter for info in infos)
     yield label_text(role="voter"), voters
     yield label_text(role="learner"), len(infos) - voters
+
+
+def _clock_skews(membership: Membership) -> Iterator[tuple[str, float]]:
+    for each in membership.members:
+        if each.info.id != membership.member and each.clock_skew_ms is not None:
+            yield label_text(peer=each.info.id), each.clock_skew_ms / 1000
 
 
 def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:

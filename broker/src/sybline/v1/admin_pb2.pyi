@@ -108,7 +108,7 @@ class MemberView(_message.Message):
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., leads: _Optional[bool] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., heard_age_ms: _Optional[int] = ..., healthy: _Optional[bool] = ..., caught_up: _Optional[bool] = ..., known_state_version: _Optional[int] = ...) -> None: ...
 
 class Membership(_message.Message):
-    __slots__ = ("configuration", "committed", "confirmed", "observer", "leader", "term", "age_ms", "members", "state_version", "state_version_held_back_because")
+    __slots__ = ("configuration", "committed", "confirmed", "observer", "leader", "term", "age_ms", "members", "state_version", "state_version_held_back_because", "clock_warning")
     CONFIGURATION_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class Membership(_message.Message):
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     STATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     STATE_VERSION_HELD_BACK_BECAUSE_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_WARNING_FIELD_NUMBER: _ClassVar[int]
     configuration: Configuration
     committed: bool
     confirmed: bool
@@ -129,7 +130,8 @@ class Membership(_message.Message):
     members: _containers.RepeatedCompositeFieldContainer[MemberView]
     state_version: int
     state_version_held_back_because: str
-    def __init__(self, configuration: _Optional[_Union[Configuration, _Mapping]] = ..., committed: _Optional[bool] = ..., confirmed: _Optional[bool] = ..., observer: _Optional[int] = ..., leader: _Optional[int] = ..., term: _Optional[int] = ..., age_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberView, _Mapping]]] = ..., state_version: _Optional[int] = ..., state_version_held_back_because: _Optional[str] = ...) -> None: ...
+    clock_warning: str
+    def __init__(self, configuration: _Optional[_Union[Configuration, _Mapping]] = ..., committed: _Optional[bool] = ..., confirmed: _Optional[bool] = ..., observer: _Optional[int] = ..., leader: _Optional[int] = ..., term: _Optional[int] = ..., age_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberView, _Mapping]]] = ..., state_version: _Optional[int] = ..., state_version_held_back_because: _Optional[str] = ..., clock_warning: _Optional[str] = ...) -> None: ...
 
 class ListMembersRequest(_message.Message):
     __slots__ = ("own_view",)

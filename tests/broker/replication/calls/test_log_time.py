@@ -2,6 +2,8 @@
 
 from unittest.mock import Mock
 
+import pytest
+
 from sybline.replication.calls.log_time import TICK_INTERVAL_S, TICK_LOST_S, LogTime, TickSource
 
 
@@ -116,6 +118,20 @@ def test_a_tick_comes_well_within_a_second_of_what_became_due() -> None:
     assert ticker.proposed == 1
 
 
+def test_applied_entries_bring_the_next_check_forward_but_cause_no_second_tick() -> None:
+    ticker = Ticker()
+    ticker.poll(10.0, 10_000)
+    ticker.due_ms = 10_025
+    for now_s in (10.001, 10.010):
+        ticker.source.on_applied(now_s)
+    assert ticker.source.next_check_s == 10.001 + TICK_INTERVAL_S
+    assert ticker.poll(10.022, 10_022) == pytest.approx(10.025)
+    ticker.poll(10.026, 10_026)
+    ticker.source.on_applied(10.030)
+    ticker.poll(10.100, 10_100)
+    assert ticker.proposed == 1
+
+
 def test_one_tick_is_in_flight_at_a_time_and_a_lost_one_is_repeated() -> None:
     ticker = Ticker()
     ticker.due_ms = 1
@@ -124,7 +140,7 @@ def test_one_tick_is_in_flight_at_a_time_and_a_lost_one_is_repeated() -> None:
     assert ticker.proposed == 1
     ticker.poll(1.0 + TICK_LOST_S, 3_000)
     assert ticker.proposed == 2
-    ticker.source.applied(3.1)
+    ticker.source.end_flight(3.1)
     ticker.poll(3.1 + TICK_INTERVAL_S, 3_200)  # more was due than one Tick carries out
     assert ticker.proposed == 3
 

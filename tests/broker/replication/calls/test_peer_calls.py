@@ -131,6 +131,7 @@ class Bench:
             administration=Mock(),
             reads=self.reads,
             pressure=self.pressure,
+            peer_clocks=Mock(),
             edge=FailStopEdge(self.deaths.append),
             wake=self._wake,
         )

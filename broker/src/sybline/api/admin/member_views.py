@@ -6,6 +6,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.membership.configuration import Configuration, MemberInfo
+from sybline.replication.calls.peer_clocks import describe_skew
 from sybline.replication.calls.state_version import held_back_because
 from sybline.replication.calls.stop_verdict import StopReason, Verdict, is_caught_up, is_healthy
 from sybline.replication.interface import Membership
@@ -52,6 +53,7 @@ def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> 
         members=_show_views(view, heard_s),
         state_version=view.state_version,
         state_version_held_back_because=held_back_because(view),
+        clock_warning=describe_skew(view),
     )
 
 

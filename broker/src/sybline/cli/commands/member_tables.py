@@ -27,7 +27,8 @@ def format_membership(view: admin.Membership) -> str:
     """Return the table of `list`."""
     rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE")]
     rows += [_row(view, each) for each in view.members]
-    return "\n".join([_headline(view), *format_table(rows)])
+    warnings = [f"clocks differ: {view.clock_warning}"] if view.clock_warning else []
+    return "\n".join([_headline(view), *format_table(rows), *warnings])
 
 
 def _headline(view: admin.Membership) -> str:

@@ -65,8 +65,13 @@ class Intake:
         wire: Wire,
         counters: Counters,
         taken: Callable[[AnyCommand], None] = lambda _command: None,
+        before_stamp: Callable[[], None] = lambda: None,
     ) -> None:
-        """`taken` is called with each forwarded command that was passed to the node."""
+        """`taken` is called with each forwarded command that was passed to the node.
+
+        `before_stamp` is called before each command gets its log time, and may put one of the leader's ahead of it.
+        """
+        self._before_stamp = before_stamp
         self._taken = taken
         self._node = node
         self._log_time = log_time
@@ -77,7 +82,8 @@ class Intake:
         self._bytes = 0
 
     def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
-        """Append a command of this member; `rejected` is called if, and only if, it is definitely not appended."""
+        """Append a command; `rejected` is called if, and only if, it is definitely not appended."""
+        self._before_stamp()
         self._node.propose(stamp(payload, self._log_time.stamp_ms()), rejected)
 
     def forwarded(self, peer: int, payload: bytes) -> None:
@@ -101,7 +107,7 @@ class Intake:
             self._send_rejection(peer, number, Obstacle.TOO_MANY)
             return
         self._track(number, peer, len(payload))
-        self._node.propose(stamp(payload, self._log_time.stamp_ms()), partial(self._rejected, peer, number))
+        self.propose(payload, partial(self._rejected, peer, number))
         self._taken(command)
 
     def applied(self, origin: int, sequence: int) -> None:

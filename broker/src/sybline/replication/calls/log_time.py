@@ -1,17 +1,17 @@
 """The clock of the log (L-8): the time that the leader stamps on entries, and when it proposes a Tick.
 
-Log time never goes back, and a change of the wall clock does not affect it. The wall clock is read only once in the
-life of a cluster, for the first stamp. A follower estimates log time: the newest stamp that it has applied, plus the
-time since then by its own monotonic clock. The estimate is always behind the leader's clock, because the follower
-applies an entry after the leader has stamped it. A new leader continues from its estimate. So it never shortens a lease
-that an earlier leader granted.
+Log time never goes back, and a change of the wall clock does not affect it. Only the first stamp in the life of a
+cluster comes from the wall clock. A follower estimates log time: the newest stamp that it has applied, plus the time
+since then by its own monotonic clock. The estimate is always behind the leader's clock, because the follower applies an
+entry after the leader has stamped it. A new leader continues from its estimate. So it never shortens a lease that an
+earlier leader granted.
 """
 
 from sybline.clock import Clock
 from sybline.replication.calls.machine_state import MachineState
 
 TICK_INTERVAL_S = 0.02  # at most 50 Ticks a second; each one expires a limited number of leases and sessions
-TICK_POLL_S = 0.25  # how often an idle leader checks; L-4 allows a second
+TICK_POLL_S = 0.25  # how often an idle leader checks
 TICK_LOST_S = 2.0  # a Tick that is not applied after this time is proposed again
 
 Milliseconds = int
@@ -55,18 +55,26 @@ class LogTime:
 class TickSource:
     """Decides when the leader proposes a Tick: only when something is due, and not too often."""
 
-    __slots__ = ("_state", "next_check_s")
+    __slots__ = ("_is_in_flight", "_state", "next_check_s")
 
     def __init__(self, state: MachineState) -> None:
         self._state = state
+        self._is_in_flight = False
         self.next_check_s = 0.0  # when to ask `is_due` again (monotonic seconds)
 
-    def applied(self, now_s: float) -> None:
-        """A Tick was applied. Check again soon, because more may be due than one Tick handles."""
+    def end_flight(self, now_s: float) -> None:
+        """A Tick was applied or rejected. Check again soon, because more may be due than one Tick handles."""
+        self._is_in_flight = False
         self.next_check_s = now_s + TICK_INTERVAL_S
+
+    def on_applied(self, now_s: float) -> None:
+        """Entries were applied, and may have brought an earlier due time. One check serves all of an interval."""
+        if not self._is_in_flight and self.next_check_s > now_s + TICK_INTERVAL_S:
+            self.next_check_s = now_s + TICK_INTERVAL_S
 
     def reset(self) -> None:
         """Leadership changed: forget the Tick in flight, which another leader may have proposed."""
+        self._is_in_flight = False
         self.next_check_s = 0.0
 
     def is_due(self, now_s: float, log_now_ms: Milliseconds) -> bool:
@@ -76,7 +84,9 @@ class TickSource:
         due_ms = self._state.machine.next_due_ms()
         if due_ms is None or due_ms > log_now_ms:
             wait_s = TICK_POLL_S if due_ms is None else (due_ms - log_now_ms) / 1000
-            self.next_check_s = now_s + min(TICK_POLL_S, max(TICK_INTERVAL_S, wait_s))
+            self._is_in_flight = False
+            self.next_check_s = now_s + min(TICK_POLL_S, wait_s)
             return False
+        self._is_in_flight = True
         self.next_check_s = now_s + TICK_LOST_S  # unless the Tick is applied before
         return True

@@ -1,6 +1,6 @@
 """Dispatches each message from a peer to the part that handles it. Raft's own messages go to the node.
 
-On the leader, this module also confirms the reads of other members. It resstops this member's commands and reads when
+On the leader, this module also confirms the reads of other members. It resends this member's commands and reads when
 the leader or the connection to it has changed.
 """
 
@@ -12,12 +12,14 @@ from sybline import limits
 from sybline.replication.calls.administration import Administration, LeaderCalls
 from sybline.replication.calls.codec import UnknownFormat
 from sybline.replication.calls.leader_route import Intake, LeaderRoute, Wire, overload_of, send_message
+from sybline.replication.calls.peer_clocks import PeerClocks
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.pressure import Pressure, Resource
 from sybline.replication.raft.messages import (
     AlarmReport,
     BadFrame,
+    ClockReport,
     LeaderCall,
     LeaderResponse,
     Message,
@@ -49,6 +51,7 @@ class PeerCalls:
         proposals: Proposals,
         reads: Reads,
         pressure: Pressure,
+        peer_clocks: PeerClocks,
         leader_calls: LeaderCalls,
         administration: Administration,
         edge: FailStopEdge,
@@ -62,6 +65,7 @@ class PeerCalls:
         self._proposals = proposals
         self._reads = reads
         self._pressure = pressure
+        self._peer_clocks = peer_clocks
         self._leader_calls = leader_calls
         self._administration = administration
         self._edge = edge
@@ -97,6 +101,7 @@ class PeerCalls:
     def connected(self, peer: int) -> None:
         """A connection to a peer is ready."""
         with self._edge:
+            self._peer_clocks.report_to(peer)  # before any vote
             self._node.peer_connected(peer)
             self._peer_moved(peer)
 
@@ -105,6 +110,7 @@ class PeerCalls:
         with self._edge:
             self._node.peer_disconnected(peer)
             self._leader_calls.disconnected(peer)
+            self._peer_clocks.forget(peer)
             self._peer_moved(peer)
 
     def _peer_moved(self, peer: int) -> None:
@@ -156,6 +162,9 @@ class PeerCalls:
                 return False
             case AlarmReport():
                 self._pressure.reported(peer, _short_of(message))
+            case ClockReport():
+                self._peer_clocks.on_report(peer, message)
+                return False
             case _:
                 return self._node.receive(peer, message)
         return True

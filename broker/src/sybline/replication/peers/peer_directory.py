@@ -114,7 +114,7 @@ class PeerDirectory:
         return tuple(dict.fromkeys(address for address in addresses if address))
 
     # --- the view ---
-    def view(self, known_state_version: Callable[[int], int]) -> Membership:
+    def view(self, known_state_version: Callable[[int], int], clock_skews_ms: Mapping[int, int]) -> Membership:
         """Return this member's view of all members.
 
         `known_state_version` returns the newest state version that a peer supports, or 0 if it is not connected.
@@ -125,7 +125,7 @@ class PeerDirectory:
         for info in node.configuration.members:
             if info.id == node.member:
                 durable, lag_entries = self._journal.durable, node.own_lag_entries
-                members.append(MemberView(info, durable, lag_entries, 0.0, True, versions.KNOWN))
+                members.append(MemberView(info, durable, lag_entries, 0.0, True, versions.KNOWN, 0))
                 continue
             peer = progress.get(info.id)
             match_index = 0 if peer is None else peer.match_index
@@ -138,6 +138,7 @@ class PeerDirectory:
                     math.inf if peer is None else peer.heard_age_s,
                     known_version > 0,
                     known_version,
+                    clock_skews_ms.get(info.id),
                 )
             )
         return Membership(

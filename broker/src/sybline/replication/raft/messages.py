@@ -149,13 +149,19 @@ class AlarmReport(Struct, frozen=True):
     memory: bool
 
 
+class ClockReport(Struct, frozen=True):
+    """The sender's wall clock (L-10). Members that do not support state version 3 cannot read it."""
+
+    wall_ms: int
+
+
 RaftMessage: TypeAlias = (
     PreVote | PreVoteReply | RequestVote | VoteReply | Append | AppendReply | SnapshotChunk | SnapshotReply | TimeoutNow
 )
 ClientMessage: TypeAlias = (
     Propose | ProposeRejected | ReadIndexRequest | ReadIndexReply | AlarmReport | LeaderCall | LeaderResponse
 )
-Message: TypeAlias = RaftMessage | ClientMessage
+Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
@@ -178,6 +184,7 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (24, struct.Struct("<Q"), TimeoutNow),
     (33, struct.Struct("<QQB"), ProposeRejected),
     (36, struct.Struct("<??"), AlarmReport),
+    (39, struct.Struct("<q"), ClockReport),
 )
 _APPEND_KIND: Final = 20
 _CHUNK_KIND: Final = 22

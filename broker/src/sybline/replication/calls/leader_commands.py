@@ -1,0 +1,131 @@
+"""The commands that the leader proposes by itself: `Tick`, `RaiseVersion` and `SetClock`. No caller waits for them.
+
+`SetClock` keeps the wall clock of the state slightly behind the leader's (L-10). A delay that is stamped before a
+forward correction would end early, so the leader compares the clocks before it stamps any command.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from sybline.clock import Clock
+from sybline.replication.calls.codec import encode_request
+from sybline.replication.calls.log_time import LogTime, TickSource
+from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.calls.peer_clocks import PeerClocks, agrees
+from sybline.replication.counters import Counters
+from sybline.replication.raft.messages import Obstacle
+from sybline.replication.raft.node import RaftNode
+from sybline.state_machine.commands import AnyCommand, RaiseVersion, SetClock, Tick
+
+log = structlog.get_logger(__name__)
+
+LEADER_ORIGIN: Final = 0  # of these commands; they have no sequence
+
+CLOCK_LAG_MS: Final = 8  # A correction puts the state's clock this far behind the leader's, so that nothing is early.
+CLOCK_DRIFT_MS_MAX: Final = 6  # The state's clock may drift this far from there. It must be less than CLOCK_LAG_MS.
+_ROUNDING_MS: Final = 1  # Two readings of the same offset differ by this much.
+_READINGS_MAX: Final = 3
+
+
+class LeaderCommands:
+    """Decides on the leader's own commands, and passes them to the node."""
+
+    def __init__(
+        self,
+        *,
+        node: RaftNode,
+        state: MachineState,
+        clock: Clock,
+        log_time: LogTime,
+        peer_clocks: PeerClocks,
+        version_to_raise: Callable[[float], int | None],
+        counters: Counters,
+    ) -> None:
+        """`version_to_raise` is `StateVersion.to_raise`."""
+        self._node = node
+        self._state = state
+        self._clock = clock
+        self._log_time = log_time
+        self._peer_clocks = peer_clocks
+        self._version_to_raise = version_to_raise
+        self._counters = counters
+        self.ticks = TickSource(state)
+        self._term = 0  # the term that the next four belong to
+        self._version = 0  # of the last RaiseVersion on its way into the log; 0 if there is none
+        self._offset_ms: int | None = None  # of the last SetClock on its way into the log
+        self._tolerance_ms = _ROUNDING_MS
+        self._has_warned = False
+
+    def propose_due(self, now_s: float) -> None:
+        """Propose what is due. A ready leader calls this in every turn."""
+        self.correct_clock()
+        if self.ticks.is_due(now_s, self._log_time.now_ms()):
+            self._counters.ticks_proposed += 1
+            self._propose(Tick(), self._tick_rejected)
+        if (version := self._version_to_raise(now_s)) is not None:
+            self._version = version
+            self._propose(RaiseVersion(version), self._forget_proposed)
+            self.correct_clock()
+
+    def correct_clock(self) -> None:
+        """Propose `SetClock` if the state's clock is off, and a majority of the voters confirms the leader's."""
+        node, machine = self._node, self._state.machine
+        if not node.is_ready_leader:
+            return
+        if node.term != self._term:
+            # Each leader change loses a little log time. If that were tolerated, a later correction would make up for
+            # several of them at once, and shorten the delays that began in between.
+            self._term, self._tolerance_ms, self._has_warned = node.term, _ROUNDING_MS, False
+            self._forget_proposed()
+        if machine.version < SetClock.since and self._version < SetClock.since:
+            return
+        current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
+        wanted_ms = self._measure_offset_ms()
+        if current_ms is not None and abs(wanted_ms - current_ms) <= self._tolerance_ms:
+            self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
+        elif self._is_confirmed():
+            self._set_clock(wanted_ms, by_ms=wanted_ms - (current_ms or 0))
+
+    def _measure_offset_ms(self) -> int:
+        """Return the offset that a correction would set now."""
+        for _ in range(_READINGS_MAX):  # The thread may be paused between two clocks.
+            before_ms, wall_ms, after_ms = self._log_time.stamp_ms(), self._clock.wall_ms(), self._log_time.stamp_ms()
+            if before_ms == after_ms:
+                break
+        return wall_ms - after_ms - CLOCK_LAG_MS
+
+    def _is_confirmed(self) -> bool:
+        """Return whether a majority of the voters agrees with this member's wall clock. Warn once if others do not."""
+        node, skews_ms = self._node, self._peer_clocks.skews_ms()
+        if node.is_quorum([node.member, *(peer for peer, skew_ms in skews_ms.items() if agrees(skew_ms))]):
+            return True
+        skewed = {str(peer): skew_ms for peer, skew_ms in sorted(skews_ms.items()) if not agrees(skew_ms)}
+        if skewed and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "clock_not_corrected",
+                reason="no majority of the voters agrees with the wall clock of this leader",
+                ahead_ms_by_member=skewed,
+                documentation="docs/operations/clocks.md",
+            )
+        return False
+
+    def _set_clock(self, offset_ms: int, *, by_ms: int) -> None:
+        self._offset_ms = offset_ms
+        self._propose(SetClock(offset_ms), self._forget_proposed)
+        if self._offset_ms is not None:  # otherwise it was rejected, and the next call tries again
+            self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
+            log.info("clock_corrected", by_ms=by_ms)
+
+    def _forget_proposed(self, _obstacle: Obstacle | None = None) -> None:
+        """Rely on the applied state again, because what was proposed may not reach the log."""
+        self._version, self._offset_ms = 0, None
+
+    def _tick_rejected(self, obstacle: Obstacle) -> None:
+        if obstacle is Obstacle.NOT_LEADING:  # This passes quickly, unlike a full disk.
+            self.ticks.end_flight(self._clock.monotonic_s())
+
+    def _propose(self, command: AnyCommand, rejected: Callable[[Obstacle], None]) -> None:
+        self._node.propose(encode_request(LEADER_ORIGIN, 0, 0, command, self._log_time.stamp_ms()), rejected)

@@ -1,0 +1,88 @@
+"""What this member knows of the wall clocks of its peers (L-10).
+
+Every member reports its wall clock to each peer, as the first message of a connection and then once a second. A new
+leader therefore knows the clocks of the majority that elected it before it appends a command.
+"""
+
+import math
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.membership import quorums
+from sybline.replication.interface import Membership, MemberView
+from sybline.replication.raft.messages import ClockReport
+from sybline.state_machine.commands import SetClock
+
+REPORT_INTERVAL_S: Final = 1.0
+
+
+class PeerClocks:
+    """Sends and receives clock reports."""
+
+    def __init__(
+        self, *, clock: Clock, send: Callable[[int, ClockReport], object], known_state_version: Callable[[int], int]
+    ) -> None:
+        """`known_state_version` returns the newest state version that a peer supports, or 0 if it is not connected."""
+        self._clock = clock
+        self._send = send
+        self._known_state_version = known_state_version
+        # Each peer's wall clock minus the local monotonic clock, so that a step of the local wall clock shows at once.
+        self._bases_ms: dict[int, int] = {}
+        self._next_report_s = -math.inf
+
+    def report_to(self, peer: int) -> None:
+        """Send this member's wall clock to a peer, unless its release would close the connection over that."""
+        if self._known_state_version(peer) >= SetClock.since:
+            self._send(peer, ClockReport(self._clock.wall_ms()))
+
+    def report_if_due(self, now_s: float, peers: Iterable[int]) -> None:
+        """Send the periodic reports. The heartbeats cause enough turns for this, so it needs no timer."""
+        if now_s >= self._next_report_s:
+            self._next_report_s = now_s + REPORT_INTERVAL_S
+            for peer in peers:
+                self.report_to(peer)
+
+    def on_report(self, peer: int, report: ClockReport) -> None:
+        """Record a peer's wall clock."""
+        self._bases_ms[peer] = report.wall_ms - self._monotonic_ms()
+
+    def forget(self, peer: int) -> None:
+        """Forget the clock of a peer that has disconnected."""
+        self._bases_ms.pop(peer, None)
+
+    def skews_ms(self) -> dict[int, int]:
+        """Return how far each peer's wall clock is ahead of this member's, less the time that its report took."""
+        own_base_ms = self._clock.wall_ms() - self._monotonic_ms()
+        return {peer: base_ms - own_base_ms for peer, base_ms in self._bases_ms.items()}
+
+    def _monotonic_ms(self) -> int:
+        return int(self._clock.monotonic_s() * 1000)
+
+
+def agrees(skew_ms: int | None) -> bool:
+    """Return whether a clock is known, and close enough to this member's to confirm it."""
+    return skew_ms is not None and abs(skew_ms) <= limits.CLOCK_SKEW_MS_MAX
+
+
+def describe_skew(view: Membership) -> str:
+    """Return a warning that names the members whose clocks differ from the observer's, or "" if there are none."""
+    skewed = [
+        _describe(each, each.clock_skew_ms)
+        for each in view.members
+        if each.clock_skew_ms is not None and not agrees(each.clock_skew_ms)
+    ]
+    if not skewed:
+        return ""
+    voters = [each for each in view.members if each.info.voter]
+    is_confirmed = sum(agrees(each.clock_skew_ms) for each in voters) >= quorums.needed(len(voters))
+    effect = (
+        "" if is_confirmed or view.member != view.leader else ", so the leader does not correct the cluster's clock"
+    )
+    return f"compared with member {view.member}, {', '.join(skewed)}{effect}; synchronise the clocks with NTP"
+
+
+def _describe(member: MemberView, skew_ms: int) -> str:
+    name = f" ({member.info.name})" if member.info.name else ""
+    return f"member {member.info.id}{name} is {abs(skew_ms) / 1000:,.0f} s {'ahead' if skew_ms > 0 else 'behind'}"

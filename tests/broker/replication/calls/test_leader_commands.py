@@ -1,0 +1,250 @@
+"""When the leader corrects the wall clock of the state (L-10), and what the members tell each other of their clocks."""
+
+from collections.abc import Callable, Iterable
+from unittest.mock import Mock
+
+import pytest
+from structlog.testing import capture_logs
+
+from sybline import limits
+from sybline.membership.configuration import static_configuration
+from sybline.replication.calls.codec import decode_command, encode_request
+from sybline.replication.calls.leader_commands import CLOCK_DRIFT_MS_MAX, CLOCK_LAG_MS, LeaderCommands
+from sybline.replication.calls.leader_route import Intake
+from sybline.replication.calls.log_time import TICK_INTERVAL_S, LogTime
+from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.calls.peer_clocks import REPORT_INTERVAL_S, PeerClocks, describe_skew
+from sybline.replication.counters import Counters
+from sybline.replication.interface import Membership, MemberView
+from sybline.replication.raft.messages import ClockReport, Obstacle, decode, encode
+from sybline.state_machine.commands import AdoptSettings, RaiseVersion, SetClock, Tick
+from sybline.state_machine.machine import StateMachine
+
+HOUR_MS = 3_600_000
+OF_A_CLIENT = AdoptSettings(())
+
+
+class Leader:
+    """Member 1 of three voters and the learner 4. It is its own clock and its own node."""
+
+    member = 1
+
+    def __init__(self, *, version: int = 3) -> None:
+        self.uptime_ms, self.wall = 50_000, 1_700_000_000_000
+        self.term, self.is_ready_leader = 1, True
+        self.obstacle: Obstacle | None = None
+        self.to_raise: int | None = None
+        self.queued: list[bytes] = []
+        self.state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters())
+        self.log_time = LogTime(self)
+        self.peers = PeerClocks(clock=self, send=Mock(), known_state_version=lambda _peer: 3)
+        self.commands = LeaderCommands(
+            node=self,
+            state=self.state,
+            clock=self,
+            log_time=self.log_time,
+            peer_clocks=self.peers,
+            version_to_raise=lambda _now_s: self.to_raise,
+            counters=Counters(),
+        )
+        self.intake = Intake(
+            node=self,
+            log_time=self.log_time,
+            wire=Mock(),
+            counters=Counters(),
+            before_stamp=self.commands.correct_clock,
+        )
+        self.state.apply(1, 1, encode_request(0, 0, 0, RaiseVersion(version), self.log_time.stamp_ms()))
+        self.hear({2: 0, 3: 0})
+
+    def monotonic_s(self) -> float:
+        return self.uptime_ms / 1000
+
+    def wall_ms(self) -> int:
+        return self.wall
+
+    def is_quorum(self, members: Iterable[int]) -> bool:
+        return len({1, 2, 3}.intersection(members)) >= 2
+
+    def propose(self, payload: bytes, rejected: Callable[[Obstacle], None]) -> None:
+        if self.obstacle is None:
+            self.queued.append(payload)
+        else:
+            rejected(self.obstacle)
+
+    def hear(self, skews_ms: dict[int, int]) -> None:
+        for peer, skew_ms in skews_ms.items():
+            self.peers.on_report(peer, ClockReport(self.wall + skew_ms))
+
+    def wait(self, ms: int) -> None:
+        self.uptime_ms += ms
+        self.wall += ms
+
+    def step_all_clocks(self, ms: int) -> None:
+        self.wall += ms
+        self.hear({2: 0, 3: 0})
+
+    def commit(self) -> list[type]:
+        """Apply what is queued, and return the types of the commands."""
+        queued, self.queued = self.queued, []
+        for payload in queued:
+            self.state.apply(self.state.machine.applied_index + 1, self.term, payload)
+        return [type(decode_command(payload)) for payload in queued]
+
+    def turn(self) -> list[type]:
+        self.commands.propose_due(self.monotonic_s())
+        return self.commit()
+
+    @property
+    def lag_ms(self) -> int:
+        """Return how far the state's clock is behind the wall clock."""
+        return self.wall - self.log_time.now_ms() - self.state.machine.calendar.offset_ms
+
+
+@pytest.fixture
+def leader() -> Leader:
+    leader = Leader()
+    assert leader.turn() == [SetClock]
+    return leader
+
+
+def test_an_idle_leader_sets_the_clock_once(leader: Leader) -> None:
+    for _ in range(1_000):
+        leader.wait(151)
+        assert leader.turn() == []
+    assert abs(leader.lag_ms - CLOCK_LAG_MS) <= 1
+
+
+@pytest.mark.parametrize("drift_ms", [-1, 1])
+def test_the_clock_of_the_state_is_never_ahead_and_at_most_25_ms_behind(leader: Leader, drift_ms: int) -> None:
+    corrections = 0
+    for _ in range(100):
+        leader.wait(1_000)
+        leader.wall += drift_ms
+        corrections += len(leader.turn())
+        assert 0 < leader.lag_ms <= 25
+    assert corrections <= 100 // CLOCK_DRIFT_MS_MAX
+
+
+@pytest.mark.parametrize("lost_ms", [4, HOUR_MS])
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_new_leader_makes_up_for_lost_log_time_before_the_first_command(
+    leader: Leader, lost_ms: int, is_forwarded: bool
+) -> None:
+    leader.wait(lost_ms)
+    leader.log_time.follow(leader.state.machine.now_ms)
+    leader.term += 1
+    for sequence in (1, 2):
+        payload = encode_request(7, sequence, 0, OF_A_CLIENT)
+        if is_forwarded:
+            leader.intake.forwarded(2, payload)
+        else:
+            leader.intake.propose(payload, Mock())
+    assert leader.commit() == [SetClock, AdoptSettings, AdoptSettings]
+    assert leader.lag_ms == CLOCK_LAG_MS
+
+
+def test_a_correction_that_was_lost_with_its_term_is_proposed_again(leader: Leader) -> None:
+    leader.step_all_clocks(HOUR_MS)
+    leader.commands.correct_clock()
+    leader.queued.clear()
+    leader.term += 2
+    assert leader.turn() == [SetClock]
+
+
+def test_a_rejected_correction_is_proposed_again(leader: Leader) -> None:
+    leader.step_all_clocks(HOUR_MS)
+    leader.obstacle = Obstacle.DISK_FULL
+    assert leader.turn() == []
+    leader.obstacle = None
+    assert leader.turn() == [SetClock]
+
+
+def test_the_clock_is_set_right_behind_the_version_that_has_it_and_never_before() -> None:
+    leader = Leader(version=1)
+    leader.to_raise = 2
+    assert leader.turn() == [RaiseVersion]
+    leader.to_raise, leader.obstacle = 3, Obstacle.TOO_MANY
+    assert leader.turn() == []
+    leader.to_raise = leader.obstacle = None
+    assert leader.turn() == []
+    leader.to_raise = 3
+    assert leader.turn() == [RaiseVersion, SetClock]
+
+
+def test_a_follower_does_not_set_the_clock(leader: Leader) -> None:
+    leader.is_ready_leader = False
+    leader.step_all_clocks(HOUR_MS)
+    leader.commands.correct_clock()
+    assert leader.commit() == []
+
+
+@pytest.mark.parametrize("step_ms", [HOUR_MS, -HOUR_MS])
+def test_a_step_of_the_clock_counts_once_a_majority_of_the_voters_has_made_it(leader: Leader, step_ms: int) -> None:
+    leader.wall += step_ms
+    with capture_logs() as lines:
+        assert leader.turn() == []
+        leader.hear({4: 0, 2: limits.CLOCK_SKEW_MS_MAX + 1})
+        assert leader.turn() == []
+    ((event, named),) = [(line["event"], line["ahead_ms_by_member"]) for line in lines]
+    assert (event, named) == ("clock_not_corrected", {"2": -step_ms, "3": -step_ms})
+    leader.hear({2: limits.CLOCK_SKEW_MS_MAX})
+    assert leader.turn() == [SetClock]
+    assert leader.lag_ms == CLOCK_LAG_MS
+
+
+def test_a_disconnected_peer_confirms_no_clock(leader: Leader) -> None:
+    leader.step_all_clocks(HOUR_MS)
+    leader.peers.forget(2)
+    leader.peers.forget(3)
+    assert leader.turn() == []
+
+
+def test_a_pause_between_reading_the_clocks_causes_no_correction(leader: Leader) -> None:
+    pauses_ms = [40]
+
+    def paused_wall_ms() -> int:
+        wall_ms = leader.wall
+        leader.wait(pauses_ms.pop() if pauses_ms else 0)
+        return wall_ms
+
+    leader.wall_ms = paused_wall_ms
+    assert leader.turn() == []
+
+
+def test_a_tick_that_a_transfer_rejects_is_retried_soon(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StateMachine, "next_due_ms", lambda _self: 1)
+    leader.wait(1_000)
+    leader.obstacle = Obstacle.NOT_LEADING
+    assert leader.turn() == []
+    leader.obstacle = None
+    leader.wait(round(TICK_INTERVAL_S * 1000) + 1)
+    assert leader.turn() == [Tick]
+
+
+def test_only_peers_that_can_read_a_report_get_one_and_once_a_second() -> None:
+    clock, sent = Leader(), []
+    known = {2: 1, 3: 2, 4: 3, 5: 0}
+    peers = PeerClocks(clock=clock, send=lambda *each: sent.append(each), known_state_version=known.get)
+    for now_s in (0.0, REPORT_INTERVAL_S / 2, REPORT_INTERVAL_S):
+        peers.report_if_due(now_s, known)
+    assert sent == [(4, ClockReport(clock.wall))] * 2
+    assert decode(*encode(ClockReport(-1))) == ClockReport(-1)
+
+
+def view_of(observer: int, *skews_ms: int | None) -> Membership:
+    configuration = static_configuration((1, 2, 3))
+    members = tuple(
+        MemberView(info, 0, 0, 0.0, True, 3, skew_ms)
+        for info, skew_ms in zip(configuration.members, skews_ms, strict=True)
+    )
+    return Membership(configuration, True, 1, 1, observer, False, 0.0, members)
+
+
+def test_the_status_names_the_members_whose_clocks_differ() -> None:
+    assert describe_skew(view_of(1, 0, None, limits.CLOCK_SKEW_MS_MAX)) == ""
+    assert describe_skew(view_of(1, 0, 3, -HOUR_MS)) == (
+        "compared with member 1, member 3 is 3,600 s behind; synchronise the clocks with NTP"
+    )
+    assert "member 2 is 6 s ahead, so the leader does not correct" in describe_skew(view_of(1, 0, 6_000, None))
+    assert "does not correct" not in describe_skew(view_of(2, 6_000, 0, 6_000))
