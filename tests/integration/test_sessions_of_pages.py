@@ -24,6 +24,7 @@ ANSWERS: Final = {
     "sessions end ": "sessions end --yes ",
     " --watch": "",
 }
+_MESSAGING = 'curl -u "sybline:$SYB_PASSWORD" $SYB/Messaging/'
 
 
 @pytest.fixture
@@ -39,6 +40,13 @@ async def test_a_message_is_published_fetched_and_settled_with_curl(member: Memb
     printed = await type_in(session("docs/rest.md", "export SYB="), member, tmp_path)
     assert '"data":"aGVsbG8="' in printed
     assert printed.count("Accepted") == 2, "published, and settled"
+    printed = await type_in(
+        session("docs/rest.md", "export SYB=").splitlines()[0] + "\n" + session("docs/rest.md", _MESSAGING),
+        member,
+        tmp_path,
+    )
+    assert '"group":"customer-7"' in printed
+    assert '{"status":true}' in printed, "acked"
 
 
 async def test_an_administrator_types_the_page_from_top_to_bottom(member: Member, tmp_path: Path) -> None:
