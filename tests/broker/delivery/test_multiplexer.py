@@ -14,7 +14,9 @@ from sybline.state_machine.commands import (
     ConsumerBatch,
     DeleteQueue,
     Enqueue,
+    EnqueueFrame,
     EnqueueRun,
+    Marks,
     RaiseVersion,
 )
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
@@ -141,6 +143,9 @@ async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_d
     multiplexer, proposed = scene.multiplexers[0], []
     without_key = EnqueueRun(7, 1, 1)  # A peer's command is not validated yet.
     multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
+    multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1),), memoryview(b"12345")))
+    delayed = EnqueueFrame(scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), marks=(Marks(delay_ms=1),))
+    multiplexer.proposed(delayed)
     multiplexer.proposed(Checkout(scene.root, "q", 2, limits.MIB, 1_000))
     multiplexer.flush(lambda command, deadline_s: proposed.append(command) or asyncio.Future())
     assert [each.amount for each in proposed] == [3]

@@ -69,7 +69,8 @@ class Columns:
             self.bytes += len((label.routing_key + label.exchange + label.group).encode())
         if self.facts and (facts := self.facts.get(delivery.position)) is not None and facts != self._last_facts:
             self._last_facts = facts
-            self.bytes += sum([_DEATH_BYTES + len(each.queue.encode()) for each in (facts, *facts.history())])
+            self.bytes += _DEATH_BYTES + len(facts.queue.encode())
+            self.bytes += sum([_DEATH_BYTES + len(each.queue.encode()) for each in facts.history()])
         self.bytes += len(bodies)
         self.positions.append(position)
         self.counts.append(count)
