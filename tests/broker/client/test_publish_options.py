@@ -168,6 +168,9 @@ def test_the_options_stay_with_their_messages_when_an_unsent_one_times_out() -> 
 async def test_old_members_fail_only_the_messages_that_need_new_ones(
     broker: sybline.Broker, frames: Frames, error: Exception
 ) -> None:
+    with pytest.raises(sybline.PublishError):  # A rejection says nothing about the version of the cluster.
+        await broker.publish("nowhere", b"x", delay=1)
+    frames.clear()
     frames.error = error
     sent: Any = [(b"1", {}), (b"late", {"delay": 1}), (b"2", {}), (b"", {}), (b"3", {"mandatory": False})] * 10
     outcomes = await asyncio.gather(*(broker.publish("q", body, **each) for body, each in sent), return_exceptions=True)

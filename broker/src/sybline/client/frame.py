@@ -166,6 +166,10 @@ class Frame:
                 future.set_exception(error)
         return next(iter(errors.values()), None), chain.from_iterable(skipped.values())
 
+    def has_stored(self, refusals: Sequence[pb.PublishRefusal]) -> bool:
+        """Return whether the response with these rejections confirms any message of this frame."""
+        return sum(len(self._indexes(refusal)) for refusal in refusals) < len(self.bodies)
+
     def _indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
         """Return the indexes of those messages of a range that belong to this frame."""
         first = messages.sequence - self.sequence

@@ -61,8 +61,8 @@ class PublishStream:
         self._alarm = Alarm(self._expire)
         self._task: asyncio.Task[None] | None = None
         self._call: Any = None  # of the open stream
-        # Until an extended frame is confirmed, members may end the stream for one. So it has no plain messages, and
-        # is sent alone.
+        # Until a message of an extended frame is stored, members may end the stream for one. So it has no plain
+        # messages, and is sent alone.
         self._takes_extended = False
         self.skipped: Counter[str] = Counter()  # Of the messages that no caller awaited, by queue.
 
@@ -119,7 +119,8 @@ class PublishStream:
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()
             self._bytes -= frame.size
-            self._takes_extended |= frame.is_extended
+            if frame.is_extended and not self._takes_extended:
+                self._takes_extended = frame.has_stored(refusals)
             error, skipping = frame.settle(refusals, skips)
             if error is not None:
                 self.keep_error(error)

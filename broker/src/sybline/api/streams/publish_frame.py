@@ -90,7 +90,9 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
     rejected: list[RejectedMessages] = []
     if has_empty or largest > parts.body_bytes_max or options.errors or (headers is not None and headers.errors):
-        rejected = _find_invalid_messages(first, rows, headers, options.errors, parts)
+        # During an upgrade, a client that knows `destinations` gets MEMBERS_TOO_OLD. Others get the error of 0.2.0.
+        allows_empty = bool(request.destinations) or parts.machine().version >= EnqueueFrame.fields_since["marks"]
+        rejected = _find_invalid_messages(first, rows, headers, options.errors, parts.body_bytes_max, allows_empty)
     kept: Sequence[int] = range(len(rows))
     valid = rows
     if rejected:
@@ -189,13 +191,17 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
 
 # --- rejected messages ---
 def _find_invalid_messages(
-    first: int, rows: Sequence[EnqueueRun], headers: _Headers | None, errors: Mapping[int, CallError], parts: ApiContext
+    first: int,
+    rows: Sequence[EnqueueRun],
+    headers: _Headers | None,
+    errors: Mapping[int, CallError],
+    body_bytes_max: int,
+    allows_empty: bool,
 ) -> list[RejectedMessages]:
     """Return the messages of the rows in `errors`, and those whose headers or size are invalid."""
-    allows_empty = parts.machine().version >= EnqueueFrame.fields_since["marks"]
     rejected = []
     for at, row in enumerate(rows):
-        error = errors.get(at) or _find_row_error(row.size_bytes, at, headers, parts.body_bytes_max, allows_empty)
+        error = errors.get(at) or _find_row_error(row.size_bytes, at, headers, body_bytes_max, allows_empty)
         if error is not None:
             rejected.append(RejectedMessages(first, row.count, error))
         first += row.count
