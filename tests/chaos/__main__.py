@@ -1,12 +1,14 @@
 """`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
-    python -m tests.chaos [--fleet] [--power-loss] [--rounds full|quick|leaders|N] [--seed S] [--directory DIR]
+    python -m tests.chaos [--fleet | --features] [--power-loss] [--rounds full|quick|leaders|N] [--seed S]
+        [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
 times, and does nothing else. With power loss (`make power`) there are kills only, every second one of all members, and
 what was not synced is lost. The seed fixes the faults and their order, not the moments: processes are real. Exit status
 1: something forbidden was found, or the run did too little to count. With `--fleet`, the load is about 200 pods of
-three users, each with its own connection and one message at a time.
+three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
+once and has a checker of its own; its full run has ten rounds.
 """
 
 import argparse
@@ -18,6 +20,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
+from tests.chaos import features
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
@@ -42,21 +45,28 @@ def main() -> int:
     """Run, print, and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.chaos", description=__doc__)
     parser.add_argument("--fleet", action="store_true", help="the load of many pods")
+    parser.add_argument("--features", action="store_true", help="a load with all delivery features")
     parser.add_argument("--power-loss", action="store_true", help="who is killed loses its power")
     parser.add_argument("--rounds", default="full", help="full, quick, leaders or N kills")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000))
     parser.add_argument("--directory", type=Path, help="keep data and logs here")
     arguments = parser.parse_args()
     plan = plan_of(arguments.rounds, power_loss=arguments.power_loss)
+    if arguments.features and (arguments.fleet or arguments.power_loss):
+        parser.error("--features cannot be combined with --fleet or --power-loss")
     if arguments.fleet:
         plan = replace(plan, load=FLEET_LOAD, fleet=FleetSize())
     directory = arguments.directory or Path(tempfile.mkdtemp(prefix="sybline-chaos-"))
     print(f"seed {arguments.seed}, data and logs in {directory}", flush=True)
     began = time.monotonic()
-    outcome = asyncio.run(run_chaos(directory, plan, arguments.seed, power=arguments.power_loss))
+    if arguments.features:
+        plan = features.PLAN if arguments.rounds == "full" else plan
+        outcome = asyncio.run(features.run_features(directory, plan, arguments.seed))
+    else:
+        outcome = asyncio.run(run_chaos(directory, plan, arguments.seed, power=arguments.power_loss))
     print(outcome.summary())
     # A member that reads its whole disk again after a power loss takes time from the others.
-    is_good = outcome.is_clean if arguments.power_loss else outcome.is_good
+    is_good = outcome.is_clean if arguments.power_loss or arguments.features else outcome.is_good
     verdict = "clean" if is_good else "NOT CLEAN"
     print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
     return 0 if is_good else 1

@@ -95,7 +95,7 @@ async def run_chaos(directory: Path, plan: Plan, seed: int, *, power: bool = Fal
         ):
             chaos = Chaos(cluster, load, plan, rng, disks)
             try:
-                await _run_rounds(chaos, plan.faults(rng))
+                await run_rounds(chaos, plan.faults(rng))
                 if isinstance(workers, Fleet):
                     await workers.wait_all_served()
             except (WaitTimedOut, AssertionError):
@@ -134,7 +134,8 @@ async def _leases_end(cluster: Cluster) -> None:
     await wait_until(nothing_is_leased, what="the ends of all leases", deadline_s=3 * LEASE_S, poll_s=0.2)
 
 
-async def _run_rounds(chaos: Chaos, faults: list[str]) -> None:
+async def run_rounds(chaos: Chaos, faults: list[str]) -> None:
+    """Carry out the faults one after the other, and print each round."""
     for fault in faults:
         if fault == PARTITION and chaos.cluster.network is None:
             await _move_behind_proxies(chaos.cluster)

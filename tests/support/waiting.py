@@ -5,9 +5,16 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from sybline.clock import SystemClock
+
 T = TypeVar("T")
 POLL_S = 0.02
 HANG_S = 120.0  # no test judges speed: whatever takes longer hangs, also on a busy machine
+
+
+def wall_clock_s() -> float:
+    """Return the wall clock, to the millisecond, as members read it."""
+    return SystemClock().wall_ms() / 1_000
 
 
 class WaitTimedOut(AssertionError):

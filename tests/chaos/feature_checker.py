@@ -1,0 +1,139 @@
+"""Checks what clients saw of the delivery features. It reports only what is certain from outside.
+
+All times are seconds of the wall clock, which the clients and the members of a run share.
+
+A message may expire between its lease and its receipt, and a fault can make that take seconds. So there is no fixed
+allowance for it. Each receipt instead has a time before which its lease cannot have begun, because the consumer had no
+credit until then. A message is "expired but delivered" if its TTL had passed by that time, counted from its confirm.
+"""
+
+import itertools
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+LOST, EARLY, EXPIRED, OUT_OF_ORDER = "lost", "early", "expired but delivered", "out of order"
+UNEXPECTED, DUPLICATED = "unexpected", "duplicated"
+KINDS = (LOST, EARLY, EXPIRED, OUT_OF_ORDER, UNEXPECTED, DUPLICATED)
+CLOCK_LAG_S = 0.025  # The cluster's clock may be this far behind the wall clock.
+SHOWN_MAX = 5  # findings of each kind
+
+Finding = tuple[str, str]  # kind and text
+Copy = tuple[str, str]  # a message's tag, and a queue that it was routed to
+
+
+@dataclass
+class Sent:
+    """A message, as its publisher saw it."""
+
+    queues: tuple[str, ...]  # that must get it, or may get it if it is not confirmed
+    began_s: float
+    confirmed_s: float = math.inf
+    due_s: float = 0.0  # the earliest time at which it may be delivered
+    ttl_s: float = math.inf  # the shorter of its own and its queue's
+    lane: str = ""  # Each message of a lane must be acked before the next one is delivered.
+    priority: int = 0
+
+
+@dataclass
+class Receipt:
+    """A delivery, and what its consumer did."""
+
+    tag: str
+    queue: str  # for a dead letter, the queue that it left
+    id: int
+    at_s: float
+    leased_after_s: float
+    deliveries: int = 1
+    died_of: str = ""  # the reason of a dead letter
+    acked_s: float = math.inf  # when the ack was sent
+    retry_s: float = 0.0  # after a confirmed nack: the earliest time of the next delivery
+
+
+@dataclass
+class Ledger:
+    """Everything that the clients of a run sent and received."""
+
+    sent: dict[str, Sent] = field(default_factory=dict)  # by tag, in the order of sending
+    receipts: list[Receipt] = field(default_factory=list)  # in the order of receipt
+
+
+def check(ledger: Ledger) -> list[Finding]:
+    """Return the broken promises of a run whose queues were drained."""
+    copies: defaultdict[Copy, list[Receipt]] = defaultdict(list)
+    findings = []
+    for receipt in ledger.receipts:
+        sent = ledger.sent.get(receipt.tag)
+        if sent is None or receipt.queue not in sent.queues:
+            findings.append((UNEXPECTED, f"{receipt.tag} in {receipt.queue}"))
+        else:
+            copies[receipt.tag, receipt.queue].append(receipt)
+    for tag, sent in ledger.sent.items():
+        for queue in sent.queues:
+            findings += [(kind, f"{tag} in {queue}: {text}") for kind, text in _check_copy(sent, copies[tag, queue])]
+    return [*findings, *_check_lanes(ledger, copies), *_check_priorities(ledger, copies)]
+
+
+def summarise(findings: list[Finding]) -> str:
+    """Return the number of findings of each kind, and the first of them."""
+    texts = {kind: [text for each, text in findings if each == kind] for kind in KINDS}
+    lines = [", ".join(f"{len(found)} {kind}" for kind, found in texts.items())]
+    lines += [f"  {kind}: {text}" for kind, found in texts.items() for text in found[:SHOWN_MAX]]
+    return "\n".join(lines)
+
+
+def _check_copy(sent: Sent, receipts: list[Receipt]) -> Iterator[Finding]:
+    if sent.confirmed_s < math.inf and _acked_s(receipts) == math.inf:
+        yield LOST, f"never acked, after {len(receipts)} deliveries"
+    alive = [each for each in receipts if not each.died_of]
+    if len({each.id for each in alive}) > 1:
+        yield DUPLICATED, "it has several ids"
+    for receipt in receipts:
+        if receipt.died_of == "expired" and receipt.at_s < sent.began_s + sent.ttl_s:
+            yield EARLY, "it was dead-lettered before its TTL had passed"
+    for receipt in alive:
+        due_s = max([sent.due_s, *(each.retry_s for each in alive if each.deliveries < receipt.deliveries)])
+        if receipt.at_s < due_s:
+            yield EARLY, f"delivery {receipt.deliveries} came {(due_s - receipt.at_s) * 1000:.1f} ms early"
+        if (over_s := receipt.leased_after_s - sent.confirmed_s - sent.ttl_s) > CLOCK_LAG_S:
+            yield EXPIRED, f"it was leased at least {over_s * 1000:.0f} ms after its TTL"
+
+
+def _check_lanes(ledger: Ledger, copies: dict[Copy, list[Receipt]]) -> Iterator[Finding]:
+    lanes: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for tag, sent in ledger.sent.items():
+        for queue in sent.queues if sent.lane and sent.confirmed_s < math.inf else ():
+            lanes[queue, sent.lane].append(tag)
+    for (queue, _), tags in lanes.items():
+        for earlier, later in itertools.pairwise(tags):
+            came_s, before = _first_s(copies[later, queue]), copies[earlier, queue]
+            if came_s < _acked_s(before) or any(each.leased_after_s > came_s for each in before):
+                yield OUT_OF_ORDER, f"{later} came before {earlier} had left {queue}"
+
+
+def _check_priorities(ledger: Ledger, copies: dict[Copy, list[Receipt]]) -> Iterator[Finding]:
+    """Find messages that were leased while one of a higher level waited, in queues with one active consumer."""
+    levels: defaultdict[tuple[str, int], list[tuple[float, float]]] = defaultdict(list)
+    for tag, sent in ledger.sent.items():
+        for queue in sent.queues if sent.priority else ():
+            levels[queue, sent.priority].append((sent.confirmed_s, _first_s(copies[tag, queue])))
+    for (queue, level), times in levels.items():
+        times.sort()
+        waited_until_s = list(itertools.accumulate((came_s for _, came_s in times), max))
+        for receipt in ledger.receipts:
+            sent = ledger.sent.get(receipt.tag)
+            if receipt.queue != queue or sent is None or sent.priority >= level:
+                continue
+            confirmed = bisect_left(times, (receipt.leased_after_s,))
+            if confirmed and waited_until_s[confirmed - 1] > receipt.at_s:
+                yield OUT_OF_ORDER, f"{receipt.tag} came while a message of priority {level} waited in {queue}"
+
+
+def _first_s(receipts: list[Receipt]) -> float:
+    return receipts[0].at_s if receipts else math.inf
+
+
+def _acked_s(receipts: list[Receipt]) -> float:
+    return min((each.acked_s for each in receipts), default=math.inf)

@@ -1,0 +1,75 @@
+"""The exchanges and queues of a chaos run with all delivery features, and how each queue is consumed."""
+
+from dataclasses import dataclass, field
+
+import sybline
+
+EVENTS = "events"
+# Where each routing key of the exchange EVENTS leads. `orders.paid.eu` reaches the queue `orders` on two paths.
+ROUTES = {
+    "orders.new.eu": ("eu", "orders"),
+    "orders.paid.eu": ("eu", "orders", "audit"),
+    "orders": ("orders",),
+    "refunds.paid.us": ("audit", "orders"),
+    "users.new.eu": ("unrouted",),
+}
+QUEUE_TTL_S = 0.4
+BACKOFF_S = 0.05
+BACKOFF_S_MAX = 0.4
+PRIORITY_MAX = 3
+_BACKOFF = {"retry_delay_ms": round(BACKOFF_S * 1000), "retry_delay_max_ms": round(BACKOFF_S_MAX * 1000)}
+_TO_DEAD = {"dead_letter_exchange": "dead"}
+
+
+@dataclass(frozen=True)
+class QueuePlan:
+    """The options of a queue, and the habits of its consumers."""
+
+    options: dict[str, object] = field(default_factory=dict)
+    consumers: int = 1
+    prefetch: int = 10
+    work_s: float = 0.0  # for each message; a slow consumer lets messages pile up, expire and overflow
+    nack_share: float = 0.0  # only with backoff
+    close_share: float = 0.0  # of the messages, after which the consumer closes and another one opens
+
+
+QUEUES = {
+    "eu": QueuePlan(),
+    "orders": QueuePlan(consumers=2),
+    "audit": QueuePlan(),
+    "unrouted": QueuePlan(),
+    "delays": QueuePlan(_BACKOFF, consumers=2, nack_share=0.1),
+    "groups": QueuePlan({**_BACKOFF, "max_priority": PRIORITY_MAX}, consumers=3, prefetch=2, nack_share=0.15),
+    "single": QueuePlan({"single_active_consumer": True}, consumers=3, close_share=0.02),
+    "levels": QueuePlan({"single_active_consumer": True, "max_priority": PRIORITY_MAX}, prefetch=1, work_s=0.005),
+    "ttl": QueuePlan({**_TO_DEAD, "message_ttl_ms": round(QUEUE_TTL_S * 1000)}, prefetch=1, work_s=0.04),
+    "drops": QueuePlan({**_TO_DEAD, "max_messages": 8, "overflow": "drop_oldest"}, prefetch=1, work_s=0.1),
+    "skips": QueuePlan({"max_messages": 8, "overflow": "skip"}, prefetch=1, work_s=0.1),
+    "rejects": QueuePlan({"max_messages": 8}, prefetch=1, work_s=0.1),
+    "dead": QueuePlan(prefetch=50),
+}
+CROWDED = "crowded"  # a fanout exchange
+CROWDED_QUEUES = ("drops", "skips")
+REQUESTS = "prices"
+TEMPORARY_OPTIONS = ({"exclusive": True}, {"auto_delete": True}, {"expires_ms": 2_000})
+
+
+async def declare(broker: sybline.Broker) -> None:
+    """Create all exchanges, queues and bindings."""
+    for name in ("dead", "unrouted", "audit", CROWDED):
+        await broker.create_exchange(name, "fanout")
+    await broker.create_exchange(EVENTS, "topic", alternate="unrouted")
+    for name, plan in QUEUES.items():
+        await broker.create_queue(name, max_attempts=0, **plan.options)
+    await broker.create_queue(REQUESTS, max_attempts=0)
+    await broker.bind_exchange("audit", "#.paid.*", exchange=EVENTS)
+    for queue, key, exchange in (
+        ("eu", "orders.*.eu", EVENTS),
+        ("orders", "orders.#", EVENTS),
+        ("orders", "", "audit"),
+        ("audit", "", "audit"),
+        ("unrouted", "", "unrouted"),
+        ("dead", "", "dead"),
+        *((queue, "", CROWDED) for queue in CROWDED_QUEUES),
+    ):
+        await broker.bind(queue, key, exchange=exchange)

@@ -1,0 +1,76 @@
+"""The checker of the delivery features finds each kind of broken promise, and excuses what a fault may cause."""
+
+import math
+
+import pytest
+
+from tests.chaos.feature_checker import (
+    DUPLICATED,
+    EARLY,
+    EXPIRED,
+    LOST,
+    OUT_OF_ORDER,
+    UNEXPECTED,
+    Ledger,
+    Receipt,
+    Sent,
+    check,
+    summarise,
+)
+
+
+def sent(*queues: str, confirmed_s: float = 1.0, **marks: float | str) -> Sent:
+    return Sent(queues or ("q",), 0.5, confirmed_s, **marks)
+
+
+def acked(tag: str, at_s: float, *, queue: str = "q", leased_after_s: float = 0.0, **rest: float | str) -> Receipt:
+    return Receipt(tag, queue, **{"id": 1, "at_s": at_s, "leased_after_s": leased_after_s, "acked_s": at_s, **rest})
+
+
+def nacked(tag: str, at_s: float, *, retry_s: float = 0.0) -> Receipt:
+    return acked(tag, at_s, acked_s=math.inf, retry_s=retry_s)
+
+
+LANE = {"a": sent(lane="g"), "b": sent(lane="g")}
+LEVELS = {"low": sent(), "high": sent(priority=2, confirmed_s=2.0)}
+CASES: dict[str, tuple[dict[str, Sent], list[Receipt], str | None]] = {
+    "one of two queues never delivers": ({"a": sent("q", "r")}, [acked("a", 2)], LOST),
+    "a nacked message never returns": ({"a": sent()}, [nacked("a", 2)], LOST),
+    "an unconfirmed message is missing": ({"a": sent(confirmed_s=math.inf)}, [], None),
+    "a delay is cut short": ({"a": sent(due_s=2.001)}, [acked("a", 2)], EARLY),
+    "a backoff is cut short": ({"a": sent()}, [nacked("a", 2, retry_s=4), acked("a", 3, deliveries=2)], EARLY),
+    "a backoff passes": ({"a": sent()}, [nacked("a", 2, retry_s=4), acked("a", 4, deliveries=2)], None),
+    "a message expires too soon": ({"a": sent(ttl_s=2)}, [acked("a", 2, died_of="expired")], EARLY),
+    "a dead letter comes after the TTL": (
+        {"a": sent(ttl_s=2)},
+        [acked("a", 9, died_of="expired", leased_after_s=8)],
+        None,
+    ),
+    "a lease begins after the TTL": ({"a": sent(ttl_s=2)}, [acked("a", 4, leased_after_s=3.03)], EXPIRED),
+    "a message expires on its way": ({"a": sent(ttl_s=2)}, [acked("a", 9, leased_after_s=2.9)], None),
+    "a group is reversed": (LANE, [acked("b", 2), acked("a", 3)], OUT_OF_ORDER),
+    "a nack is overtaken": (LANE, [nacked("a", 2), acked("b", 3), acked("a", 4)], OUT_OF_ORDER),
+    "an ack is lost and overtaken": (
+        LANE,
+        [acked("a", 2), acked("b", 3), acked("a", 5, leased_after_s=4)],
+        OUT_OF_ORDER,
+    ),
+    "a paused member delivers an old lease": (LANE, [acked("a", 2), acked("b", 3), acked("a", 5)], None),
+    "a higher priority waits": (LEVELS, [acked("low", 4, leased_after_s=3), acked("high", 5)], OUT_OF_ORDER),
+    "a higher priority comes after the lease": (LEVELS, [acked("low", 4, leased_after_s=1), acked("high", 5)], None),
+    "a message is misrouted": ({"a": sent()}, [acked("a", 2), acked("a", 2, queue="r")], UNEXPECTED),
+    "a message is stored twice": ({"a": sent()}, [acked("a", 2), acked("a", 3, id=2)], DUPLICATED),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_checker_reports_what_is_certainly_wrong_and_nothing_else(case: str) -> None:
+    messages, receipts, kind = CASES[case]
+    assert [found for found, _ in check(Ledger(messages, receipts))] == ([kind] if kind else [])
+
+
+def test_the_summary_counts_every_kind() -> None:
+    assert summarise(check(Ledger({"a": sent()}))).splitlines() == [
+        "1 lost, 0 early, 0 expired but delivered, 0 out of order, 0 unexpected, 0 duplicated",
+        "  lost: a in q: never acked, after 0 deliveries",
+    ]
