@@ -1,7 +1,7 @@
 """`make bench`: what the cluster does beside what the machine can do, in one run, as markdown.
 
     python -m tests.bench [--only NAME ...] [--seconds N] [--messages N] [--members N] [--directory DIR]
-    python -m tests.bench --only backlog-small backlog-large install logins soak [--scale 0.1]
+    python -m tests.bench --only backlog-small backlog-large delays install logins soak [--scale 0.1]
 
 Without --only: the short sections, on one cluster. The long ones have a cluster of their own each, and fill gigabytes.
 All members, their disks and the clients share this machine; every process is ended by its pid, also after Ctrl-C.
@@ -24,6 +24,7 @@ from tests.bench.backlogs import backlog_large, backlog_small
 from tests.bench.backup import backup
 from tests.bench.checkpoints import checkpoints
 from tests.bench.costs import costs
+from tests.bench.delays import delays
 from tests.bench.install import install
 from tests.bench.logins import logins
 from tests.bench.machine import NoRoom
@@ -40,6 +41,7 @@ LONG_SECTIONS = {
     "backlog-large": backlog_large,
     "backup": backup,
     "checkpoints": checkpoints,
+    "delays": delays,
     "install": install,
     "logins": logins,
     "soak": soak,

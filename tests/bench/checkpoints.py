@@ -325,9 +325,9 @@ async def run_row(kind: str, messages: int, directory: Path) -> Row:
     """Measure one size in a process, and its restart in another."""
     directory.mkdir(parents=True, exist_ok=True)
     try:
-        written = await _child(kind, str(messages), str(directory))
+        written = await run_child(__name__, kind, str(messages), str(directory))
         row = Row(**written)
-        loaded = await _child("load", str(messages), str(directory))
+        loaded = await run_child(__name__, "load", str(messages), str(directory))
         row.load_s, row.loaded_rss_per_message = loaded["s"], loaded["bytes"]
         return row
     finally:
@@ -335,9 +335,10 @@ async def run_row(kind: str, messages: int, directory: Path) -> Row:
             path.unlink()
 
 
-async def _child(*arguments: str) -> dict[str, float]:
+async def run_child(module: str, *arguments: str) -> dict[str, float]:
+    """Run a module in a process of its own, and return the JSON that it prints."""
     child = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "tests.bench.checkpoints", *arguments, stdout=asyncio.subprocess.PIPE
+        sys.executable, "-m", module, *arguments, stdout=asyncio.subprocess.PIPE
     )
     try:
         output, _ = await asyncio.wait_for(child.communicate(), ROW_S_MAX)

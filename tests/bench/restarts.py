@@ -6,10 +6,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from sybline.clock import SystemClock
 from tests.bench.machine import last_start
 from tests.support.cluster import Cluster, Member
-from tests.support.waiting import wait_for
+from tests.support.waiting import wait_for, wall_clock_s
 
 RESTART_S_MAX = 900.0
 LOGGED_S_MAX = 10.0
@@ -27,7 +26,7 @@ class Restarted:
 async def restart_all(cluster: Cluster) -> dict[int, Restarted]:
     """Kill every member, start all of them, and return how long each took."""
     cluster.kill_all()
-    began_s = _wall_clock_s()
+    began_s = wall_clock_s()
     await cluster.start_and_wait(deadline_s=RESTART_S_MAX)
     return {number: await _since(member, began_s) for number, member in cluster.members.items()}
 
@@ -35,14 +34,9 @@ async def restart_all(cluster: Cluster) -> dict[int, Restarted]:
 async def restart_one(cluster: Cluster, number: int) -> Restarted:
     """Kill and start one member while the others go on."""
     cluster[number].kill()
-    began_s = _wall_clock_s()
+    began_s = wall_clock_s()
     await cluster.restart(number, deadline_s=RESTART_S_MAX)
     return await _since(cluster[number], began_s)
-
-
-def _wall_clock_s() -> float:
-    """Return the time that members put into their logs."""
-    return SystemClock().wall_ms() / 1_000
 
 
 async def _since(member: Member, began_s: float) -> Restarted:
