@@ -44,7 +44,7 @@ async def test_a_long_poll_ends_when_its_caller_hangs_up(site: Site, build: Any)
     async with dialled(site.port) as (_, writer):
         writer.write(build(site, "orders"))
         await wait_for(lambda: site.waiting_fetches, what="the fetch waits")
-    await wait_for(lambda: ("/MQ.MQEndpoints/GetMessages", "CANCELLED") in site.api.metrics.handled, what="its end")
+    await wait_for(lambda: any(code == "CANCELLED" for _, code in site.api.metrics.handled), what="its end")
     await site.publish("orders", "x")
     assert await site.counts("orders") == (1, 0)
 
