@@ -11,9 +11,6 @@ UNROUTABLE = "a persistent message that no queue wants raises an error, and is n
 FAILING = {
     "test_exchanges::test_direct_routing_keys": UNROUTABLE,
     "test_exchanges::test_publish_empty_exchange": UNROUTABLE,
-    "test_exchanges::test_topic": "topic exchanges do not support '*'",
-    "test_ttl::": "messages do not expire in their queue",
-    "test_priority::": "messages have no priorities",
 }
 SLOW = "times out on two cores, with Redis as the broker too"
 MAY_FAIL = {

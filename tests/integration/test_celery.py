@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -17,6 +18,7 @@ import pytest
 import sybline
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.releases import SECOND, installed
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.integration
@@ -82,10 +84,10 @@ class Application:
         shop = self.directory / "shop.py"
         shop.write_text(f"{line}\n{shop.read_text()}")
 
-    def start_worker(self, name: str, *options: str) -> "subprocess.Popen[bytes]":
+    def start_worker(self, name: str, *options: str, python: str = sys.executable) -> "subprocess.Popen[bytes]":
         with (self.directory / f"{name}.log").open("wb") as log:
             worker = subprocess.Popen(
-                [sys.executable, "-m", "celery", "-A", "shop", "worker", "-n", name, "-l", "INFO", *options],
+                [python, "-m", "celery", "-A", "shop", "worker", "-n", name, "-l", "INFO", *options],
                 cwd=self.directory,
                 env=self.environment,
                 stdout=log,
@@ -102,10 +104,10 @@ class Application:
     def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()
 
-    def run(self, program: str) -> str:
+    def run(self, program: str, python: str = sys.executable) -> str:
         """Run a program with the application, as a web server would."""
         return subprocess.run(
-            [sys.executable, "-W", "error", "-c", f"from shop import *\n{program}"],
+            [python, "-W", "error", "-c", f"from shop import *\n{program}"],
             cwd=self.directory,
             env=self.environment,
             stdout=subprocess.PIPE,
@@ -243,6 +245,68 @@ async def test_a_new_worker_learns_what_is_revoked_and_shows_no_password(local: 
     assert "horse" in ADMIN_PASSWORD
     assert "horse" not in shown + local.log(name)
     assert api.log.machine.queues_of("celeryev/worker.#"), "Gossip runs"
+
+
+@pytest.mark.parametrize("old", ["worker", "producer"])
+async def test_release_0_2_0_exchanges_tasks_results_and_commands_with_this_one(
+    local: Application, api: Api, old: str
+) -> None:
+    python = {"worker": sys.executable, "producer": sys.executable, old: str(installed(SECOND).python)}
+    local.configure(result_backend="rpc://", task_queue_max_priority=9, worker_direct=True)
+    local.start_worker("one", "-P", "solo", "--without-mingle", python=python["worker"])
+    await local.is_ready("one")
+    program = """
+from celery.utils import worker_direct
+work.apply_async(["urgent"], priority=5, expires=60).get(timeout=60)
+work.apply_async(["direct"], queue=worker_direct("celery@one")).get(timeout=60)
+print(len(app.control.ping(timeout=60, limit=1)))
+"""
+    assert await asyncio.to_thread(local.run, program, python["producer"]) == "1\n"
+    assert local.effects() == ["work urgent", "work direct"]
+
+
+async def test_an_application_works_with_a_member_of_release_0_2_0(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "cluster", members=1) as cluster:
+        cluster[1].program = installed(SECOND).program
+        await cluster.start_and_wait()
+        with closing(Application(tmp_path, cluster.addresses)) as application:
+            application.configure(result_backend="rpc://", task_queue_max_priority=9, worker_send_task_events=True)
+            application.start_worker("one", "-P", "solo", "--without-mingle")
+            await application.is_ready("one")
+            application.run(
+                "work.apply_async(['later'], countdown=3_600)\n"
+                "work.apply_async(['urgent'], priority=5, expires=60).get(timeout=60)\n"
+                "assert app.control.ping(timeout=60, limit=1)"
+            )
+            assert application.effects() == ["work urgent"]
+            assert application.log("one").count("is used without max_priority=9") == 1
+            assert "Traceback" not in application.log("one")
+
+
+async def test_a_task_that_is_revoked_while_it_is_scheduled_does_not_run(local: Application, api: Api) -> None:
+    local.configure(result_backend="rpc://")
+    worker = local.start_worker("one", "-P", "solo", "--without-mingle")
+    await local.is_ready("one")
+    began_ms = api.log.machine.now_ms
+    program = """
+from sybline.celery import countdowns
+countdowns.HELD_S = 0
+app.control.revoke(work.apply_async(["cancelled"], countdown=1).id, reply=True, limit=1, timeout=60)
+work.apply_async(["other"], countdown=1)
+"""
+    await asyncio.to_thread(local.run, program)
+    assert (api.log.machine.queue("celery").scheduled, local.effects()) == (2, [])
+    api.log.advance(2.0)
+    await local.did({"work other"})
+    assert local.effects() == ["work other"]
+    worker.kill()
+
+    def has_only_tasks() -> bool:
+        api.log.advance(1.0)
+        return api.log.machine.queue_names() == ["celery"]
+
+    await wait_for(has_only_tasks, what="the queues of the producer and the killed worker are deleted")
+    assert api.log.machine.now_ms - began_ms < 3_600_000  # the results did not merely expire
 
 
 def envelope(body: object, **headers: object) -> bytes:

@@ -5,56 +5,28 @@ import json
 import re
 import socket
 import time
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import grpc
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
-from kombu.exceptions import ChannelError, InconsistencyError
+from kombu.exceptions import InconsistencyError
 
 from sybline import limits
-from sybline.celery import channel as channel_module
-from sybline.celery import leases
+from sybline.celery import countdowns, declarations, leases
 from sybline.client.errors import PublishError, UnavailableError
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, material
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.kombu_programs import DAY_S, receive, use
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
 
-ADMIN_IN_URL = f"{ADMIN}:{quote(ADMIN_PASSWORD)}"
-DAY_S = 24 * 3_600.0
 QUIET_S = 0.1
-
-
-async def use(api: Api, program: Callable[[Connection], Any], user: str = ADMIN_IN_URL, **options: Any) -> Any:
-    """Run a program with a connection in a thread of its own, because it blocks."""
-
-    def run() -> Any:
-        with Connection(f"sybline://{user}@{api.address}", **options) as connection:
-            return program(connection)
-
-    return await asyncio.to_thread(run)
-
-
-def receive(connection: Connection, queue: Queue, count: int = 1) -> list[Any]:
-    bodies: list[Any] = []
-
-    def take(body: Any, message: Any) -> None:
-        bodies.append(body)
-        message.ack()
-
-    with Consumer(connection, [queue], callbacks=[take], accept=["json", "text/plain", "application/octet-stream"]):
-        while len(bodies) < count:
-            connection.drain_events(timeout=HANG_S)
-    return bodies
 
 
 async def test_a_body_that_is_no_envelope_reaches_the_consumer_as_bytes(api: Api) -> None:
@@ -120,14 +92,11 @@ async def test_a_task_goes_into_its_queue_again_after_that_was_deleted(api: Api)
     assert await use(api, program) == [2]
 
 
-async def test_a_queue_that_lost_its_consumer_blocks_no_command_for_others(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 3)
+async def test_a_queue_that_release_0_2_0_left_behind_blocks_no_command_for_others(api: Api) -> None:
     commands = Exchange("commands", "fanout", durable=False)
 
     def abandon(connection: Connection) -> None:
-        Queue("killed", commands, auto_delete=True, durable=False)(connection.default_channel).declare()
+        connection.connection.broker.create_queue("temporary/killed", key="commands/", max_messages=3)
 
     def program(connection: Connection) -> list[Any]:
         queue = Queue("alive", commands, auto_delete=True, durable=False)
@@ -168,7 +137,7 @@ async def test_prefetch_bounds_what_a_consumer_has_and_may_grow(api: Api) -> Non
 
 
 async def test_a_task_that_is_due_tomorrow_waits_in_its_queue(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channel_module, "clock", api.clock)
+    monkeypatch.setattr(countdowns, "clock", api.clock)
     tomorrow = datetime.fromtimestamp(api.clock.now_s + DAY_S, UTC).isoformat()
 
     def program(connection: Connection) -> list[Any]:
@@ -238,6 +207,7 @@ async def test_a_closed_connection_keeps_no_task_although_its_temporary_queue_ca
         replies, tasks = Queue("replies", auto_delete=True, durable=False), Queue("tasks")
         Producer(connection).publish(1, routing_key="tasks", declare=[tasks])
         held: list[Any] = []
+        connection.connection.broker.create_queue("temporary/replies", key="replies")  # by release 0.2.0
         with connection.clone() as lost:
             Consumer(lost, [replies, tasks], callbacks=[lambda _, message: held.append(message)]).consume()
             lost.drain_events(timeout=HANG_S)
@@ -290,8 +260,9 @@ async def test_the_role_of_the_documents_is_enough_for_a_worker(api: Api) -> Non
         events, commands = Exchange("events", "topic"), Exchange("commands", "fanout")
         producer = Producer(connection)
         producer.publish(0, exchange=events, routing_key="task.sent", declare=[events], delivery_mode="transient")
-        tasks, control = Queue("tasks"), Queue("control", commands, auto_delete=True, durable=False)
-        producer.publish(1, routing_key="tasks", declare=[tasks])
+        tasks = Queue("tasks", events, "order.*", max_priority=5)
+        control = Queue("control", commands, auto_delete=True, durable=False)
+        producer.publish(1, exchange=events, routing_key="order.paid", priority=3, declare=[tasks])
         with Consumer(connection, [control], callbacks=[lambda _, message: message.ack()]):
             producer.publish(2, exchange=commands, declare=[commands])
             connection.drain_events(timeout=HANG_S)
@@ -303,14 +274,22 @@ async def test_the_role_of_the_documents_is_enough_for_a_worker(api: Api) -> Non
     assert await use(api, program, user="shop:shop") == (1, 1, None)
 
 
+async def test_a_role_may_allow_only_the_keys_that_release_0_2_0_published_to(api: Api) -> None:
+    role = {"role": "sender", "actions": {"SubmitBatchedMessages": "allow:orders/paid"}}
+    async with api.client() as admin:
+        await admin.call("CreateRole", mq_pb2.CreateRoleRequest(role=json.dumps(role)))
+    await api.add_user("shop", "sender")
+    await use(api, lambda connection: Queue("paid", Exchange("orders"), "paid")(connection.default_channel).declare())
+    await use(api, lambda each: Producer(each).publish(1, exchange="orders", routing_key="paid"), user="shop:shop")
+    assert api.log.machine.ready_messages("paid") == 1
+
+
 async def test_a_topic_exchange_routes_by_prefix_also_if_the_publisher_has_not_declared_it(api: Api) -> None:
     events = Exchange("events", "topic")
 
     def bind(connection: Connection) -> None:
         for queue in (Queue("all", events, "#"), Queue("workers", events, "worker.#")):
             queue(connection.default_channel).declare()
-        with pytest.raises(ChannelError, match="whole routing keys"):
-            Queue("any", events, "*.online")(connection.default_channel).declare()
 
     def publish(connection: Connection) -> list[list[Any]]:
         keys = ("task.sent", "worker.online", "workers.x", "worker.elect.ack", "worker")
@@ -324,26 +303,11 @@ async def test_a_topic_exchange_routes_by_prefix_also_if_the_publisher_has_not_d
     assert workers == ["worker.online", "worker.elect.ack", "worker"]
 
 
-async def test_a_full_queue_of_results_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 1)
-
-    def program(connection: Connection) -> list[Any]:
-        results = Queue("results", durable=True, auto_delete=True)  # as rpc:// declares it
-        producer = Producer(connection)
-        for number in range(3):
-            producer.publish(number, routing_key="results", declare=[results], delivery_mode="transient")
-        with pytest.raises(PublishError, match="queue is full"):
-            producer.publish(3, routing_key="results", delivery_mode="transient")
-        return receive(connection, results, 3)
-
-    assert await use(api, program, transport_options={"queue_size": 3}) == [0, 1, 2]
-
-
 @pytest.mark.parametrize("kind", ["fanout", "topic"])
 async def test_a_consumer_that_is_far_behind_keeps_its_queue(
     api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, kind: str
 ) -> None:
-    monkeypatch.setattr(channel_module, "TRANSIENT_QUEUE_SIZE", 2)
+    monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 2)
     exchange = Exchange("all", kind, durable=False, delivery_mode="transient")
 
     def program(connection: Connection) -> list[Any]:
@@ -467,7 +431,9 @@ async def test_a_task_may_be_as_large_as_the_cluster_allows() -> None:
         assert len((await use(api, program))[0]) == 5 * limits.MIB
 
 
-@pytest.mark.parametrize("options", [{"timeout": 0}, {"patience_s": "3"}, {"queue_size": 1.5}, {"timeout": True}])
+@pytest.mark.parametrize(
+    "options", [{"timeout": 0}, {"patience_s": "3"}, {"queue_size": 1.5}, {"timeout": True}, {"expiry_grace": -1}]
+)
 async def test_an_invalid_transport_option_is_named(api: Api, options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=f"{next(iter(options))} must be a positive"):
         await use(api, Connection.connect, transport_options=options)

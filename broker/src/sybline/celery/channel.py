@@ -1,43 +1,32 @@
 """The kombu channel: queues, bindings, publishing and consuming."""
 
 import itertools
-import logging
-import re
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from time import monotonic
 from typing import Any, Final
 
 from amqp.protocol import queue_declare_ok_t
-from kombu.exceptions import ChannelError, InconsistencyError
+from kombu.exceptions import ChannelError
 from kombu.transport import virtual
-from kombu.utils.json import dumps
+from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils.uuid import uuid
 
-from sybline import limits
-from sybline.celery.envelope import read_message, seconds_until_due
+from sybline.celery import countdowns, results
+from sybline.celery.arguments import read_queue_arguments
+from sybline.celery.declarations import Declaration, Declarations
+from sybline.celery.envelope import read_message
+from sybline.celery.fetching import Fetched, fetch
 from sybline.celery.leases import Lease, Subscription
-from sybline.celery.routing import binding_key, publishing_keys
+from sybline.celery.routing import binding_of
 from sybline.celery.sharing import SharedBroker
 from sybline.client.blocking import BlockingBroker, BlockingMessage
-from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
-from sybline.client.errors import BrokerError, PublishError
-from sybline.clock import Clock, SystemClock
+from sybline.client.consumer import PREFETCH_MAX
+from sybline.client.errors import BrokerError
 
-# The prefix of auto-delete queues. Sybline has no such queues, so this module deletes them itself.
-TEMPORARY: Final = "temporary/"
-QUEUE_SIZE: Final = 1_000_000  # Unless `queue_size` or the cluster sets one. Released programs rely on it.
-TRANSIENT_QUEUE_SIZE: Final = 10_000  # For non-durable temporary queues: those for events and control commands.
-HELD_S: Final = 600.0  # A worker holds a task that is due within this time, and requeues later ones with a delay.
 _GET_S: Final = 1.0  # Interval at which `basic_get` checks whether another consumer took the message.
-# Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
-_FULL_AND_TEMPORARY: Final = re.compile(f"queue is full: '({re.escape(TEMPORARY)}.*)' holds ")
-_ABANDONED_MAX: Final = 100  # queues deleted for one message
-_TRANSIENT: Final = 1  # delivery mode of messages that may be lost, such as events
 _tags = itertools.count(1)
-clock: Clock = SystemClock()
-log = logging.getLogger(__name__)
 
 
 class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not checked
@@ -49,28 +38,35 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
         self._shared: SharedBroker = connection.shared
+        self._declared: Declarations = connection.declarations
         self._prefetch = PREFETCH_MAX
-        self._by_tag: dict[str, tuple[str, Subscription]] = {}  # with kombu's name of the queue
+        self._by_tag: dict[str, Subscription] = {}
+        self._delete_on_cancel: dict[str, str] = {}  # by tag: auto-delete queues that the cluster does not delete
         self._getters: dict[str, Subscription] = {}  # of `basic_get`, by queue
         self._subscriptions: list[Subscription] = []
-        self.unacked: dict[str, Lease] = {}  # by delivery tag
+        self.unacked: dict[str, Lease | Fetched] = {}  # by delivery tag
 
     # --- queues ---
+    def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
+        """Add the options of a `Queue`, such as `max_priority`, to its arguments."""
+        return to_rabbitmq_queue_arguments(arguments, **options)
+
     def queue_declare(
         self,
         queue: str | None = None,
         passive: bool = False,
         durable: bool = False,
         auto_delete: bool = False,
+        arguments: dict[str, Any] | None = None,
         **_: Any,
     ) -> queue_declare_ok_t:
         """Create a queue unless it exists. With `passive`, only return its number of ready messages."""
         queue = queue or f"amq.gen-{uuid()}"
         with self._shared.calling() as broker:
             if not passive:
-                if auto_delete:
-                    self.connection.temporary[queue] = durable
-                self._create_queue(broker, queue, is_transient=auto_delete and not durable)
+                options = read_queue_arguments(queue, arguments or {})
+                is_auto_delete = auto_delete or self._declared[queue].is_auto_delete
+                self._declared.declare(broker, Declaration(queue, is_auto_delete, durable, options))
                 return queue_declare_ok_t(queue, 0, 0)
             try:
                 return queue_declare_ok_t(queue, broker.queue_info(self._name(queue)).ready, 0)
@@ -79,39 +75,44 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
                     raise
                 raise ChannelError(str(error), (50, 10), "Channel.queue_declare", "404") from error
 
-    def _create_queue(self, broker: BlockingBroker, queue: str, *, is_transient: bool = False) -> None:
-        size = TRANSIENT_QUEUE_SIZE if is_transient else self.connection.queue_size
-        if size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
-            size = QUEUE_SIZE
-        try:
-            broker.create_queue(self._name(queue), key=queue, max_messages=size)
-        except BrokerError as error:
-            if error.reason != "QUEUE_EXISTS":
-                raise
-
     def _name(self, queue: str) -> str:
-        return TEMPORARY + queue if queue in self.connection.temporary else queue
+        return self._declared[queue].name
+
+    @contextmanager
+    def _using(self, queue: str) -> Iterator[BlockingBroker]:
+        """Provide the client for the calls that follow a declaration.
+
+        Raises:
+            ConnectionError: the cluster has deleted the temporary queue meanwhile. Celery then declares it again.
+        """
+        try:
+            with self._shared.calling() as broker:
+                yield broker
+        except BrokerError as error:
+            declared = self._declared[queue]
+            if error.reason == "QUEUE_NOT_FOUND" and (declared.is_auto_delete or "expires_ms" in declared.options):
+                raise ConnectionError(f"queue {queue!r} was deleted after its declaration: {error}") from error
+            raise
 
     def queue_bind(
         self, queue: str, exchange: str | None = None, routing_key: str = "", arguments: Any = None, **_: Any
     ) -> None:
-        """Bind a queue to a routing key of an exchange."""
-        key = self._binding_key(exchange, routing_key)
-        with self._shared.calling() as broker:
-            broker.bind(self._name(queue), key)
-            if self._type_of(exchange) == "fanout" and not self.connection.temporary.get(queue, True):
-                broker.purge(self._name(queue))  # commands for an earlier worker of the same name
+        """Bind a queue to a routing key or a pattern of an exchange."""
+        exchange, declared = exchange or "amq.direct", self._declared[queue]
+        binding = binding_of(exchange, self._type_of(exchange), routing_key)
+        with self._using(queue) as broker:
+            if binding.exchange:
+                _create_topic_exchange(broker, exchange, routing_key)
+            broker.bind(declared.name, binding.key, exchange=binding.exchange)
+            if self._type_of(exchange) == "fanout" and declared.is_auto_delete and not declared.is_durable:
+                broker.purge(declared.name)  # commands for an earlier worker of the same name
+        self._declared.note_binding(queue, exchange)
 
     def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", **_: Any) -> None:
         """Undo `queue_bind`."""
+        binding = binding_of(exchange or "amq.direct", self._type_of(exchange), routing_key)
         with self._shared.calling() as broker:
-            broker.unbind(self._name(queue), self._binding_key(exchange, routing_key))
-
-    def _binding_key(self, exchange: str | None, routing_key: str) -> str:
-        try:
-            return binding_key(exchange or "amq.direct", self._type_of(exchange), routing_key)
-        except ValueError as error:
-            raise ChannelError(str(error), (50, 20), "Channel.queue_bind", "540") from None
+            broker.unbind(self._name(queue), binding.key, exchange=binding.exchange)
 
     def queue_purge(self, queue: str, **_: Any) -> int:
         """Remove the ready messages of a queue, and return their number."""
@@ -123,7 +124,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         with self._shared.calling() as broker:
             if not (if_unused or (if_empty and broker.queue_info(self._name(queue)).ready)):
                 broker.delete_queue(self._name(queue))
-                self.connection.temporary.pop(queue, None)
+                self._declared.forget(queue)
 
     def exchange_delete(self, exchange: str, **_: Any) -> None:
         """Forget the type of an exchange. Its bindings stay."""
@@ -138,33 +139,14 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
         """Return once the message is stored. A transient message is dropped if no queue wants it, as in AMQP."""
         self._inplace_augment_message(message, exchange, routing_key)
-        body = dumps(message).encode()
-        kind = self._type_of(exchange)
-        is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
-        is_routed, rejected = False, None
         with self._shared.calling() as broker:
-            for key in publishing_keys(exchange, kind, routing_key):
-                try:
-                    is_routed |= _publish(broker, key, body, is_broadcast=kind in ("fanout", "topic"))
-                except PublishError as error:  # the queues of the other keys still get the message
-                    rejected = error
-            if rejected is not None:
-                if not (kind == "topic" and is_transient and rejected.reason == "QUEUE_FULL"):
-                    raise rejected
-                # A worker would buffer the event in memory, for as long as one monitor is stuck.
-                log.warning("Dropping the event %s for some consumers: %s", routing_key, rejected)
-            if is_routed or is_transient or kind == "fanout":
-                return
-            if exchange:
-                raise InconsistencyError(f"no queue is bound to exchange {exchange!r} with routing key {routing_key!r}")
-            self._create_queue(broker, routing_key)  # it was deleted since this process declared it
-            broker.publish(routing_key, body)
+            self.connection.publisher.publish(broker, message, exchange, self._type_of(exchange), routing_key)
 
     # --- consuming ---
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         """Set the prefetch of each consumer. 0 means the maximum."""
         self._prefetch = min(prefetch_count or PREFETCH_MAX, PREFETCH_MAX)
-        for _, subscription in list(self._by_tag.values()):
+        for subscription in list(self._by_tag.values()):
             subscription.consumer.set_prefetch(self._prefetch)
 
     def basic_consume(
@@ -172,25 +154,29 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     ) -> None:
         """Subscribe to a queue. `drain_events` passes its messages to the callback.
 
-        Tasks that are due much later are requeued until then, unless their queue limits the attempts.
+        A task that should not wait for its eta in this process is requeued until then.
         """
-        with self._shared.calling() as broker:
-            has_attempt_limit = broker.queue_info(self._name(queue)).max_attempts is not None
+        declared = self._declared[queue]
+        with self._using(queue) as broker:
+            info = broker.queue_info(declared.name)
+            if declared.holds_results and (info.options.expires_ms or 0) > results.ABANDONED_MS:
+                broker.update_queue(declared.name, expires_ms=results.ABANDONED_MS)
 
         def deliver(lease: Lease) -> None:
             message = self._read(lease)
-            due_in_s = 0.0 if has_attempt_limit else seconds_until_due(message, clock.wall_ms() / 1000)
-            if due_in_s > HELD_S:
-                self._settle(
-                    message.delivery_tag, partial(BlockingMessage.nack, delay=min(due_in_s, RETURN_DELAY_S_MAX))
-                )
+            due_in_s, failures = countdowns.seconds_until_due(message.headers), lease.message.failures
+            delay_s = countdowns.requeue_delay_s(due_in_s, info, unacked=subscription.unacked, failures=failures)
+            if delay_s:
+                self._settle(message.delivery_tag, partial(BlockingMessage.nack, delay=delay_s))
                 return
             if no_ack:
                 self.basic_ack(message.delivery_tag)
             callback(message)
 
-        subscription = self._subscribe(self._name(queue), self._prefetch, has_attempt_limit=has_attempt_limit)
-        self._by_tag[consumer_tag] = queue, subscription
+        subscription = self._subscribe(declared.name, self._prefetch, has_attempt_limit=info.max_attempts is not None)
+        self._by_tag[consumer_tag] = subscription
+        if declared.is_auto_delete and not info.options.auto_delete:
+            self._delete_on_cancel[consumer_tag] = queue
         self._shared.inbox.receive(subscription, deliver)
 
     def _subscribe(self, name: str, prefetch: int, *, has_attempt_limit: bool = False) -> Subscription:
@@ -199,10 +185,12 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         self._subscriptions = [*(each for each in self._subscriptions if not each.is_closed), subscription]
         return subscription
 
-    def _read(self, lease: Lease) -> Any:
+    def _read(self, lease: Lease | Fetched) -> Any:
         """Return the message of kombu for a lease, and register its delivery tag."""
         tag = str(next(_tags))
         self.unacked[tag] = lease
+        if isinstance(lease, Fetched):
+            return read_message(self, lease.body, tag=tag, redelivered=False)
         return read_message(self, lease.message.body, tag=tag, redelivered=lease.message.failures > 0)
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
@@ -223,10 +211,13 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def _take_prefetched(self, name: str) -> Lease | None:
         return next(filter(None, (inbox.take(name) for inbox in self._shared.inboxes())), None)
 
-    def _fetch(self, name: str) -> Lease | None:
+    def _fetch(self, name: str) -> Lease | Fetched | None:
         """Lease one ready message. All unacked messages of a queue share one stream, which ends with the last ack."""
         with self._shared.calling() as broker:
-            if not broker.queue_info(name).ready:
+            info = broker.queue_info(name)
+            if info.options.auto_delete or (info.options.expires_ms and not info.ready):  # a fetch postpones expiry
+                return fetch(broker, name)
+            if not info.ready:
                 return None
             getter = self._getters.get(name)
             if getter is None or not getter.resume():
@@ -244,12 +235,12 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Stop a consumer. The program may still ack the messages that it has."""
-        queue, subscription = self._by_tag.pop(consumer_tag, ("", None))
+        subscription, queue = self._by_tag.pop(consumer_tag, None), self._delete_on_cancel.pop(consumer_tag, None)
         if subscription is None or self._shared.inbox.is_inherited:
             return
         self._shared.inbox.cancel(subscription)
         # After a failure the program reconnects, and expects the results that are in its queue.
-        if queue in self.connection.temporary and not subscription.has_failed:
+        if queue is not None and not subscription.has_failed:
             self.queue_delete(queue)
 
     # --- acks ---
@@ -290,31 +281,11 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         super().close()
 
 
-def _publish(broker: BlockingBroker, key: str, body: bytes, *, is_broadcast: bool) -> bool:
-    """Publish a message, and return whether a queue has this key.
-
-    One full queue blocks all queues of its key. So a broadcast deletes a full temporary queue from which no consumer
-    holds a message: its process was killed.
-    """
-    for attempt in itertools.count():
-        try:
-            broker.publish(key, body)
-            break
-        except PublishError as error:
-            if error.reason == "KEY_NOT_FOUND":
-                return False
-            full = _FULL_AND_TEMPORARY.match(str(error))
-            if not (is_broadcast and full and attempt < _ABANDONED_MAX and _is_abandoned(broker, full[1])):
-                raise
-            log.warning("Deleting the queue %s: it is full and has no consumer", full[1])
-            broker.delete_queue(full[1])
-    return True
-
-
-def _is_abandoned(broker: BlockingBroker, name: str) -> bool:
+def _create_topic_exchange(broker: BlockingBroker, exchange: str, pattern: str) -> None:
     try:
-        return not broker.queue_info(name).leased
+        broker.create_exchange(exchange, "topic")
     except BrokerError as error:
-        if error.reason != "QUEUE_NOT_FOUND":  # otherwise another publisher has deleted it
+        if error.reason != "MEMBERS_TOO_OLD":
             raise
-        return True
+        text = f"{pattern!r}: until all members run release 0.3.0, topic exchanges bind only whole routing keys and '#'"
+        raise ChannelError(text, (50, 20), "Channel.queue_bind", "540") from error

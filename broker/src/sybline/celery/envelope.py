@@ -1,7 +1,6 @@
 """Reads kombu's JSON envelope from the body of a message. Any program may have published that body."""
 
 from contextlib import suppress
-from datetime import datetime
 from typing import Any, Final
 
 from kombu.exceptions import ContentDisallowed, SerializationError
@@ -29,11 +28,3 @@ def read_message(channel: Any, body: bytes, *, tag: str, redelivered: bool) -> A
             return build(envelope)
     raw = {"body": body, "content-type": "application/octet-stream", "content-encoding": "binary", "properties": {}}
     return build(raw)
-
-
-def seconds_until_due(message: Any, now_s: float) -> float:
-    """Return how long a task has to wait for its eta; 0: it has none with a time zone."""
-    with suppress(*MALFORMED):
-        eta = datetime.fromisoformat(message.headers["eta"])
-        return 0.0 if eta.tzinfo is None else eta.timestamp() - now_s
-    return 0.0

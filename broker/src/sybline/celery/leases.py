@@ -86,6 +86,11 @@ class Subscription:
         self._sending = 0  # leases that are removed, and whose ack has not reached the client yet
         self._lock = threading.Lock()  # messages arrive in one thread, and Celery acks from several
 
+    @property
+    def unacked(self) -> int:
+        """The number of messages that are not settled."""
+        return len(self._leases)
+
     def add(self, message: BlockingMessage) -> Lease | None:
         """Return the lease of a delivered message, or None if the program already has it and must not get it twice."""
         if message.id in self.unconfirmed:

@@ -1,33 +1,45 @@
-"""Maps exchanges to routing keys of Sybline. Pure.
+"""Maps kombu's exchanges to the routing of Sybline. Pure.
 
-Exchanges exist only as names: exchange and routing key together are a routing key of Sybline. So members know all
-bindings, and each process finds the queues that others have bound. Members match whole keys only, so a message to a
-topic exchange is published once for each pattern that can match it.
+A binding without wildcards is the routing key `EXCHANGE/KEY` of the default exchange, where processes of release 0.2.0
+bind and publish too. A pattern is bound to a topic exchange of the cluster. A message is therefore published once for
+each of these destinations that can match it.
 """
 
-import re
-from typing import Final
+from typing import Final, NamedTuple
 
-_TOPIC_PATTERN: Final = re.compile(r"[^*#]*|#|[^*#.]+\.#")
-
-
-def binding_key(exchange: str, kind: str | None, routing_key: str) -> str:
-    """Return the key that a queue is bound to. `kind` is the exchange's type, or None if it was not declared.
-
-    Raises:
-        ValueError: no publisher would use this pattern.
-    """
-    if kind == "topic" and not _TOPIC_PATTERN.fullmatch(routing_key):
-        raise ValueError(f"{routing_key!r}: Sybline binds topic exchanges by whole routing keys, 'WORD.#' and '#'")
-    return f"{exchange}/{'' if kind == 'fanout' else routing_key}"
+# These patterns are routing keys too. Release 0.2.0 binds the first. Gossip binds the second, and a worker must also
+# start on a cluster that has no exchanges yet.
+_ANY_KEY: Final = "#"
+_WORKER_EVENTS: Final = "worker.#"
 
 
-def publishing_keys(exchange: str, kind: str | None, routing_key: str) -> list[str]:
-    """Return the keys that a message is published to. An exchange that was not declared may be a topic exchange."""
+class Destination(NamedTuple):
+    """A routing key of Sybline, and its exchange."""
+
+    key: str
+    exchange: str = ""
+    is_optional: bool = False  # Release 0.2.0 did not publish here, so a role may not allow it.
+
+
+def binding_of(exchange: str, kind: str | None, routing_key: str) -> Destination:
+    """Return what a queue is bound to. `kind` is the exchange's type, or None if it was not declared."""
+    has_wildcard = not {"*", "#"}.isdisjoint(routing_key.split("."))
+    if kind == "topic" and has_wildcard and routing_key not in (_ANY_KEY, _WORKER_EVENTS):
+        return Destination(routing_key, exchange)
+    return Destination(f"{exchange}/{'' if kind == 'fanout' else routing_key}")
+
+
+def destinations_of(exchange: str, kind: str | None, routing_key: str) -> list[Destination]:
+    """Return where a message is published to. An exchange that was not declared may be a topic exchange."""
     if not exchange:
-        return [routing_key]
-    if kind == "fanout":
-        return [f"{exchange}/"]
-    word = routing_key.partition(".")[0]
-    patterns = (routing_key, f"{word}.#", "#") if kind in ("topic", None) else (routing_key,)
-    return [f"{exchange}/{pattern}" for pattern in dict.fromkeys(patterns)]
+        return [Destination(routing_key)]
+    destinations = [Destination(f"{exchange}/{'' if kind == 'fanout' else routing_key}")]
+    if kind not in ("topic", None):
+        return destinations
+    if routing_key != _ANY_KEY:
+        destinations.append(Destination(f"{exchange}/{_ANY_KEY}", is_optional=kind is None))
+    if routing_key != _WORKER_EVENTS and routing_key.partition(".")[0] == "worker":
+        destinations.append(Destination(f"{exchange}/{_WORKER_EVENTS}", is_optional=True))
+    if "/" not in exchange and routing_key == routing_key.strip():  # the cluster's exchanges do not allow the others
+        destinations.append(Destination(routing_key, exchange, is_optional=True))
+    return destinations

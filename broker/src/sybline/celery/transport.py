@@ -11,6 +11,8 @@ import sybline.celery.scheme  # a failover resolves the scheme, also if `broker_
 from sybline.addresses import CLIENT_PORT
 from sybline.celery import urls
 from sybline.celery.channel import SyblineChannel
+from sybline.celery.declarations import Declarations
+from sybline.celery.publishing import Publisher
 from sybline.celery.sharing import SharedBroker
 from sybline.client import environment
 from sybline.client.access import Access, Certificates, load_certificates
@@ -18,6 +20,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
+EXPIRY_GRACE_S: Final = 86_400.0  # Celery's default `result_expires`.
 
 urls.extend_kombus_parser()
 if find_spec("celery") is not None:
@@ -43,10 +46,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
         self.can_parse_url = True  # kombu asks the instance whether to call `as_uri`
-        self.temporary: dict[str, bool] = {}  # auto-delete queues that this connection declared; True: durable
+        self.declarations: Declarations
+        self.publisher: Publisher
         self.shared: SharedBroker
         self.timeout_s = TIMEOUT_S
-        self.queue_size: int | None = None  # None: the cluster's default
 
     @property
     def broker(self) -> BlockingBroker:
@@ -64,12 +67,16 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         options = self.client.transport_options
         timeout_name = "timeout" if "timeout" in options else "patience_s"
         self.timeout_s = _positive(options, timeout_name, TIMEOUT_S, (int, float))
-        if "queue_size" in options:
-            self.queue_size = _positive(options, "queue_size", 0, (int,))
+        self.declarations = Declarations(
+            _positive(options, "queue_size", 0, (int,)) if "queue_size" in options else None
+        )
+        grace_s = (
+            0 if options.get("expiry_grace") == 0 else _positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
+        )
+        self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
         tls = _load_tls(self.client.ssl)
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls)
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
-        self.temporary = {}
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

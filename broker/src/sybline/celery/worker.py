@@ -18,6 +18,7 @@ from kombu.exceptions import ContentDisallowed, DecodeError
 
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.envelope import MALFORMED
+from sybline.celery.leases import Lease
 
 # Pools that call `accept_callback` and then the task, in one thread of the worker's process.
 _IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "thread", "gevent", "eventlet")}
@@ -134,7 +135,7 @@ def _may_start(request: Any, *, may_ack: bool = True) -> bool:
 
     channel, tag = request.message.channel, request.message.delivery_tag
     lease = channel.unacked.get(tag) if isinstance(channel, SyblineChannel) else None
-    if lease is None:  # acked already, as in a queue with `no_ack`
+    if not isinstance(lease, Lease):  # acked already, as in a queue with `no_ack`
         return True
     if request.task.acks_late or not may_ack:
         # A rate-limited task would wait for its next turn just as long, and never run.

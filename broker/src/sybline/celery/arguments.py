@@ -1,0 +1,83 @@
+"""Converts RabbitMQ's queue arguments and message properties, which kombu uses, to the options of Sybline."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from kombu.exceptions import ChannelError
+
+from sybline import limits
+from sybline.celery.notices import log_once
+from sybline.client.publish_options import PublishKeywords
+
+# By argument: the option, and its range. RabbitMQ's ranges are wider, so a value is clamped and not rejected.
+_OPTIONS: Final = {
+    "x-max-priority": ("max_priority", 0, limits.QUEUE_PRIORITY_MAX),
+    "x-message-ttl": ("message_ttl_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX),
+    "x-expires": ("expires_ms", limits.QUEUE_EXPIRY_MS_MIN, limits.TTL_MS_MAX),
+}
+_WITHOUT_MEANING: Final = {"x-queue-type", "x-queue-mode"}  # every queue is replicated and on disk
+
+
+def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options for the arguments of a declaration, and warn about those that have none.
+
+    Raises:
+        ChannelError: a value is not a number, or is negative.
+    """
+    options: dict[str, Any] = {}
+    for argument, given in arguments.items():
+        if given is None or argument in _WITHOUT_MEANING:
+            continue
+        if argument not in _OPTIONS:
+            advice = "create the queue beforehand with `sybline queues create` and the options that it needs"
+            log_once(f"The queue argument {argument} is not supported and has no effect: {advice}")
+            continue
+        name, least, most = _OPTIONS[argument]
+        value = _to_integer(given)
+        if value is None or value < 0:
+            text = f"queue {queue!r}: {argument} must be a whole number that is not negative, not {given!r}"
+            raise ChannelError(text, (50, 10), "Channel.queue_declare", "406")
+        if value > most:
+            log_once(f"The queue argument {argument} is {value}, but counts as its maximum, {most}")
+        if value := max(least, min(value, most)):
+            options[name] = value
+    return options
+
+
+def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_s: float) -> PublishKeywords:
+    """Return the options with which a message of kombu is published.
+
+    Args:
+        message: The message.
+        delay_s: How long the cluster should keep it back. A worker requeues a task that arrives early.
+        expiry_grace_s: How long an expired task stays, so that a worker can store its result as revoked.
+    """
+    options: PublishKeywords = {}
+    properties, headers = message["properties"], message["headers"]
+    delay_s = min(delay_s, limits.DELAY_MS_MAX / 1000)
+    if delay_s > 0:
+        options["delay"] = delay_s
+    if priority := _read_property(properties, "priority"):
+        options["priority"] = min(priority, limits.PRIORITY_MAX)
+    if (ttl_ms := _read_property(properties, "expiration")) is not None:
+        is_awaited = "task" in headers and not headers.get("ignore_result")
+        ttl_s = max(0.0, min(ttl_ms, limits.TTL_MS_MAX) / 1000 - delay_s)  # Sybline counts from the end of the delay
+        ttl_s += expiry_grace_s if is_awaited else 0
+        options["ttl"] = max(limits.TTL_MS_MIN / 1000, min(ttl_s, limits.TTL_MS_MAX / 1000))
+    return options
+
+
+def _read_property(properties: Mapping[str, Any], name: str) -> int | None:
+    """Return a numeric property, or None. Release 0.2.0 accepted any value, so an invalid one is only logged."""
+    given = properties.get(name)
+    value = _to_integer(given)
+    if given is not None and value is None:
+        log_once(f"The message property {name} has no effect, because it is not a whole number: {given!r:.100}")
+    return None if value is None else max(0, value)
+
+
+def _to_integer(given: Any) -> int | None:
+    with suppress(OverflowError, TypeError, ValueError):
+        return int(given)
+    return None

@@ -1,0 +1,48 @@
+"""Decides where a task waits for its eta: in a worker, where `inspect scheduled` shows it, or in its queue.
+
+A task that waits in a worker uses up prefetch, of which a consumer has 10,000 at most, and has a lease of an hour.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final
+
+from sybline import limits
+from sybline.celery.envelope import MALFORMED
+from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
+from sybline.client.queue_info import QueueInfo
+from sybline.clock import Clock, SystemClock
+
+HELD_S: Final = 600.0  # A task that is due later waits in its queue.
+HELD_MAX: Final = PREFETCH_MAX // 2  # With more unacked messages, a consumer requeues every task that is not due.
+clock: Clock = SystemClock()
+
+
+def seconds_until_due(headers: Mapping[str, Any]) -> float:
+    """Return how long a task has to wait for its eta; 0: it is due, or has none with a time zone."""
+    with suppress(*MALFORMED):
+        eta = datetime.fromisoformat(headers["eta"])
+        return 0.0 if eta.tzinfo is None else max(0.0, eta.timestamp() - clock.wall_ms() / 1000)
+    return 0.0
+
+
+def can_requeue(queue: QueueInfo) -> bool:
+    """Return whether a nack with a delay is harmless: it uses up no limited attempts, and the task does not expire."""
+    return queue.max_attempts is None and not queue.options.message_ttl_ms
+
+
+def requeue_delay_s(due_in_s: float, queue: QueueInfo, *, unacked: int, failures: int) -> float:
+    """Return for how long a consumer requeues a task, or 0 if it keeps the task.
+
+    Args:
+        due_in_s: The time until its eta.
+        queue: Its queue.
+        unacked: The consumer's unacked messages, including this one.
+        failures: Its failed attempts so far.
+    """
+    if can_requeue(queue):
+        is_requeued = due_in_s > HELD_S or unacked > HELD_MAX
+    else:  # A lease that expires does the same harm as a nack, and does so every hour.
+        is_requeued = due_in_s > limits.LEASE_S_MAX and failures + 1 != queue.max_attempts
+    return min(due_in_s, RETURN_DELAY_S_MAX) if is_requeued else 0.0

@@ -1,0 +1,150 @@
+"""The queues and bindings that a kombu connection has declared, and their creation in the cluster."""
+
+import logging
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from sybline import limits
+from sybline.celery import countdowns, results
+from sybline.celery.notices import log_once
+from sybline.client.blocking import BlockingBroker
+from sybline.client.errors import BrokerError
+from sybline.queue_options import POLICY_FIELDS
+
+TEMPORARY: Final = "temporary/"  # The prefix of auto-delete queues.
+QUEUE_SIZE: Final = 1_000_000  # Unless `queue_size` or the cluster sets one. Released programs rely on it.
+# Of auto-delete queues, except for results. Release 0.2.0 cannot declare one that exists with another size.
+TEMPORARY_QUEUE_SIZE: Final = 10_000
+_FIXED: Final = {each.name for each in POLICY_FIELDS if each.is_fixed}
+
+
+@dataclass(slots=True)
+class Declaration:
+    """What kombu has declared for one queue."""
+
+    queue: str
+    is_auto_delete: bool = False
+    is_durable: bool = True
+    options: dict[str, Any] = field(default_factory=dict)  # from its arguments
+    can_requeue: bool | None = None  # as `countdowns.can_requeue` says; None: not looked up yet
+
+    @property
+    def name(self) -> str:
+        """The name of the queue in the cluster."""
+        return TEMPORARY + self.queue if self.is_auto_delete else self.queue
+
+    @property
+    def holds_results(self) -> bool:
+        """Whether it is a queue of `rpc://`."""
+        return self.is_auto_delete and self.is_durable and results.is_result_queue(self.queue)
+
+
+class Declarations:
+    """The declarations of one connection."""
+
+    def __init__(self, queue_size: int | None) -> None:
+        self._queue_size = queue_size  # None: the cluster's default
+        self._queues: dict[str, Declaration] = {}
+        self._bound: dict[str, set[str]] = {}  # queues, by exchange
+
+    def __contains__(self, queue: str) -> bool:
+        return queue in self._queues
+
+    def __getitem__(self, queue: str) -> Declaration:
+        """Return the declaration of a queue, or that of a plain queue if there is none."""
+        return self._queues.get(queue) or Declaration(queue)
+
+    def forget(self, queue: str) -> None:
+        """Forget a queue that was deleted."""
+        self._queues.pop(queue, None)
+        for queues in self._bound.values():
+            queues.discard(queue)
+
+    def note_binding(self, queue: str, exchange: str) -> None:
+        """Remember that an exchange routes to a queue."""
+        self._bound.setdefault(exchange, set()).add(queue)
+
+    def declare(self, broker: BlockingBroker, declared: Declaration) -> None:
+        """Create a queue unless it exists. If it cannot have its options, it is used without them, as in 0.2.0."""
+        self._queues[declared.queue] = declared
+        options, size = declared.options, self._size_of(broker, declared)
+        if declared.is_auto_delete and not declared.holds_results:
+            options = {**options, "auto_delete": True}
+        try:
+            is_as_declared = _create(broker, declared, size, options)
+        except BrokerError as error:
+            if error.reason != "MEMBERS_TOO_OLD":
+                raise
+            _create(broker, declared, size, {})
+            advice = "Upgrade all members to release 0.3.0, then delete the queue so that it is declared again."
+            _report(declared, f"is used without {_describe(options)}, which the cluster does not support yet. {advice}")
+        else:
+            if options and not is_as_declared:
+                _report_differences(broker, declared, options)
+        if declared.holds_results:
+            results.delete_at_exit(declared.name, broker)
+
+    def _size_of(self, broker: BlockingBroker, declared: Declaration) -> int | None:
+        if declared.is_auto_delete and not declared.holds_results:
+            return TEMPORARY_QUEUE_SIZE
+        if self._queue_size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
+            return QUEUE_SIZE
+        return self._queue_size
+
+    def can_requeue(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
+        """Return whether workers can requeue a task until its eta, in all declared queues that it may reach."""
+        queues = list(self._bound.get(exchange, ())) if exchange else [routing_key]
+        return all(_can_requeue(broker, self[queue]) for queue in queues if queue in self)
+
+
+def _can_requeue(broker: BlockingBroker, declared: Declaration) -> bool:
+    if declared.can_requeue is None:
+        try:
+            declared.can_requeue = countdowns.can_requeue(broker.queue_info(declared.name))
+        except BrokerError as error:
+            if error.reason not in ("QUEUE_NOT_FOUND", "FORBIDDEN"):  # publishing may work all the same
+                raise
+            declared.can_requeue = True
+    return declared.can_requeue
+
+
+def _create(broker: BlockingBroker, declared: Declaration, size: int | None, options: dict[str, Any]) -> bool:
+    """Create a queue. Return False if it exists with another size, routing key or option."""
+    try:
+        broker.create_queue(declared.name, key=declared.queue, max_messages=size, **options)
+    except BrokerError as error:
+        if error.reason != "QUEUE_EXISTS":
+            raise
+        return False
+    return True
+
+
+def _report_differences(broker: BlockingBroker, declared: Declaration, options: dict[str, Any]) -> None:
+    try:
+        actual = broker.queue_info(declared.name).options
+    except BrokerError as error:
+        if error.reason != "QUEUE_NOT_FOUND":  # otherwise it was deleted just now, which the next call reports
+            raise
+        return
+    missing = {name: value for name, value in options.items() if getattr(actual, name) != value}
+    if not missing:
+        return
+    if fixed := sorted(_FIXED & missing.keys()):
+        advice = (
+            f"{' and '.join(fixed)} cannot change after creation: use a new queue name, or stop the producers, let the "
+            f"queue drain, run `sybline queues delete {declared.name}` and restart the workers."
+        )
+    else:
+        advice = f"Change that with `sybline queues update {declared.name}`."
+    _report(declared, f"exists without {_describe(missing)}, and is used as it is. {advice}")
+
+
+def _describe(options: dict[str, Any]) -> str:
+    return ", ".join(f"{name}={value}" for name, value in options.items())
+
+
+def _report(declared: Declaration, text: str) -> None:
+    """Warn, unless the options are those that Celery itself gives its queues for results, events and commands."""
+    is_celerys = declared.is_auto_delete and "max_priority" not in declared.options
+    level = logging.INFO if is_celerys else logging.WARNING
+    log_once(f"The queue {declared.name} {text}", level, subject=declared.name)

@@ -1,0 +1,141 @@
+"""Publishes the messages of one kombu connection, also to a cluster that does not have the publish options yet."""
+
+import itertools
+import logging
+import math
+import re
+from time import monotonic
+from typing import Any, Final
+
+from kombu.exceptions import InconsistencyError
+from kombu.utils.json import dumps
+
+from sybline.celery import countdowns
+from sybline.celery.arguments import read_properties
+from sybline.celery.declarations import TEMPORARY, Declarations
+from sybline.celery.notices import log_once
+from sybline.celery.results import is_result_queue
+from sybline.celery.routing import Destination, destinations_of
+from sybline.client.blocking import BlockingBroker
+from sybline.client.errors import BrokerError, PublishError
+from sybline.client.frame import NO_ROUTE, Skipped
+from sybline.client.publish_options import PublishKeywords
+
+TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
+# Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
+_FULL_AND_TEMPORARY: Final = re.compile(f"queue is full: '({re.escape(TEMPORARY)}.*)' holds ")
+_ABANDONED_MAX: Final = 100  # queues deleted for one message
+_TRANSIENT: Final = 1  # delivery mode of messages that may be lost, such as events
+log = logging.getLogger(__name__)
+
+
+class Publisher:
+    """Routes messages of kombu, and reports those that a queue has not taken."""
+
+    def __init__(self, declarations: Declarations, *, expiry_grace_s: float) -> None:
+        self._declarations = declarations
+        self._expiry_grace_s = expiry_grace_s
+        self._too_old_until_s = -math.inf
+
+    def publish(
+        self, broker: BlockingBroker, message: dict[str, Any], exchange: str, kind: str | None, routing_key: str
+    ) -> None:
+        """Return once the message is stored. A transient message is dropped if no queue wants it, as in AMQP.
+
+        Raises:
+            InconsistencyError: no queue wants a persistent message.
+            PublishError: a queue is full, or the message is invalid.
+        """
+        body = dumps(message).encode()
+        delay_s = self._delay_s(broker, message, exchange, routing_key)
+        options = read_properties(message, delay_s=delay_s, expiry_grace_s=self._expiry_grace_s)
+        is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
+        is_broadcast = kind in ("fanout", "topic")
+        is_routed, rejected = False, None
+        for destination in destinations_of(exchange, kind, routing_key):
+            try:
+                is_routed |= self._publish_to(broker, destination, body, options, is_broadcast=is_broadcast)
+            except PublishError as error:  # the queues of the other destinations still get the message
+                rejected = error
+        if rejected is not None:
+            if not (kind == "topic" and is_transient and rejected.reason == "QUEUE_FULL"):
+                raise rejected
+            # A worker would buffer the event in memory, for as long as one monitor is stuck.
+            log.warning("Dropping the event %s for some consumers: %s", routing_key, rejected)
+        if is_routed or is_transient or kind == "fanout":
+            return
+        if exchange:
+            raise InconsistencyError(f"no queue is bound to exchange {exchange!r} with routing key {routing_key!r}")
+        if is_result_queue(routing_key) and routing_key not in self._declarations:
+            log.info("Dropping a result for %s, because the process that sent the task has ended", routing_key)
+            return
+        self._declarations.declare(broker, self._declarations[routing_key])  # it was deleted since it was declared
+        _check_skips(self._send(broker, Destination(routing_key), body, options))
+
+    def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
+        """Return how long a task waits in its queue. One that is due soon waits in a worker, if that can requeue it."""
+        due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
+        if 0 < due_in_s <= countdowns.HELD_S and self._declarations.can_requeue(broker, exchange, routing_key):
+            return 0.0
+        return due_in_s
+
+    def _publish_to(
+        self, broker: BlockingBroker, to: Destination, body: bytes, options: PublishKeywords, *, is_broadcast: bool
+    ) -> bool:
+        """Publish to one destination, and return whether a queue is bound to it.
+
+        A full temporary queue of release 0.2.0 blocks all queues of its key. So a broadcast deletes it if no consumer
+        holds one of its messages: its process was killed.
+        """
+        for attempt in itertools.count():
+            try:
+                skipped = self._send(broker, to, body, options)
+                break
+            except BrokerError as error:
+                if error.reason in (*NO_ROUTE, "EXCHANGE_NOT_FOUND", "MEMBERS_TOO_OLD"):
+                    return False
+                if error.reason == "FORBIDDEN" and to.is_optional:
+                    text = f"Topic patterns may miss messages, because the user's roles deny a publish: {error}"
+                    log_once(text, subject=error.reason)
+                    return False
+                full = _FULL_AND_TEMPORARY.match(str(error))
+                if not (is_broadcast and full and attempt < _ABANDONED_MAX and _is_abandoned(broker, full[1])):
+                    raise
+                log.warning("Deleting the queue %s: it is full and has no consumer", full[1])
+                broker.delete_queue(full[1])
+        _check_skips(skipped)
+        return True
+
+    def _send(self, broker: BlockingBroker, to: Destination, body: bytes, options: PublishKeywords) -> Skipped | None:
+        """Publish with the options, or without them if the cluster is too old.
+
+        Raises:
+            PublishError: with the reason MEMBERS_TOO_OLD only for an exchange, which such a cluster cannot have.
+        """
+        if (options or to.exchange) and monotonic() >= self._too_old_until_s:
+            try:
+                return broker.publish(to.key, body, **(options | {"exchange": to.exchange}))
+            except BrokerError as error:
+                if error.reason != "MEMBERS_TOO_OLD":
+                    raise
+                self._too_old_until_s = monotonic() + TOO_OLD_S
+        if to.exchange:
+            raise PublishError("the cluster has no exchanges yet", "MEMBERS_TOO_OLD")
+        if options.keys() - {"delay"}:  # a worker delays the task itself
+            log_once("Messages have no priority and do not expire in their queue until all members run release 0.3.0")
+        return broker.publish(to.key, body)
+
+
+def _check_skips(skipped: Skipped | None) -> None:
+    """Raise PublishError if an auto-delete queue was full. Other queues skip messages by their owner's choice."""
+    if full := [name for name in skipped or () if name.startswith(TEMPORARY)]:
+        raise PublishError(f"queue is full: {', '.join(map(repr, full))} missed the message", "QUEUE_FULL")
+
+
+def _is_abandoned(broker: BlockingBroker, name: str) -> bool:
+    try:
+        return not broker.queue_info(name).leased
+    except BrokerError as error:
+        if error.reason != "QUEUE_NOT_FOUND":  # otherwise another publisher has deleted it
+            raise
+        return True

@@ -1,0 +1,47 @@
+"""The queues of the result backend `rpc://`, one for each thread that sends tasks.
+
+Celery declares them as auto-delete, but then a short network failure would lose the results that a process waits for.
+So they expire instead, and their process deletes them when it exits.
+"""
+
+import atexit
+import logging
+import os
+import re
+from time import monotonic
+from typing import Final
+
+from sybline import limits
+from sybline.client.blocking import BlockingBroker
+from sybline.client.errors import BrokerError
+
+ABANDONED_MS: Final = 300_000  # Once a queue has had a consumer, it expires after this long without one.
+_EXIT_S: Final = 3.0
+_OID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+_owned: dict[str, tuple[int, BlockingBroker]] = {}  # by queue: the process that declared it first, and its client
+log = logging.getLogger(__name__)
+
+
+def is_result_queue(queue: str) -> bool:
+    """Return whether a name has the form that `rpc://` uses: a name-based UUID, which identifies a thread."""
+    return _OID.fullmatch(queue) is not None
+
+
+def delete_at_exit(name: str, broker: BlockingBroker) -> None:
+    """Delete a queue when this process exits, unless the process that forked it has declared that queue too."""
+    process, _ = _owned.get(name, (os.getpid(), None))
+    if name in _owned or len(_owned) < limits.QUEUES_MAX:
+        _owned[name] = process, broker
+
+
+@atexit.register
+def delete_owned() -> None:
+    """Delete the result queues of this process. Those that are left after a few seconds expire."""
+    ends_s = monotonic() + _EXIT_S
+    for name, (process, broker) in list(_owned.items()):
+        del _owned[name]
+        if process == os.getpid() and (left_s := ends_s - monotonic()) > 0:
+            try:
+                broker.delete_queue(name, timeout=left_s)
+            except BrokerError as error:
+                log.info("The queue %s stays until it expires: %s", name, error)

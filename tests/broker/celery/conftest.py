@@ -1,0 +1,8 @@
+import pytest
+
+from sybline.celery import notices
+
+
+@pytest.fixture(autouse=True)
+def _forget_notices() -> None:
+    notices._counter_of.cache_clear()

@@ -1,0 +1,168 @@
+"""Priorities, TTLs and topic patterns, also with existing queues and on a cluster that is not upgraded yet."""
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from kombu import Connection, Consumer, Exchange, Producer, Queue, binding
+from kombu.exceptions import ChannelError, InconsistencyError
+
+from sybline.errors import MembersTooOld
+from sybline.state_machine import versions
+from tests.support.api_server import Api, serving_api
+from tests.support.kombu_programs import advance, info, receive, use
+from tests.support.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
+
+ANIMALS = Exchange("animals", "topic")
+
+
+@pytest.fixture
+async def old_api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
+    """A member of a cluster whose state is still at the version of release 0.2.0."""
+    known = versions.KNOWN
+    monkeypatch.setattr(versions, "KNOWN", 2)
+    async with serving_api() as api:
+        monkeypatch.setattr(versions, "KNOWN", known)
+        propose = api.log.propose
+
+        async def propose_if_known(command: Any, *, deadline_s: float) -> Any:
+            if versions.needed_by(command) > 2:
+                raise MembersTooOld("member 2 knows version 2")
+            return await propose(command, deadline_s=deadline_s)
+
+        monkeypatch.setattr(api.log, "propose", propose_if_known)
+        yield api
+
+
+def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    records = (record for record in caplog.records if record.name.startswith("sybline.celery"))
+    return [record.getMessage() for record in records if record.levelname == "WARNING"]
+
+
+def send_priorities(connection: Connection, *priorities: Any) -> list[Any]:
+    queue = Queue("tasks", max_priority=10)
+    for priority in priorities:
+        Producer(connection).publish([priority], routing_key="tasks", priority=priority, declare=[queue])
+    return [body[0] for body in receive(connection, queue, len(priorities))]
+
+
+async def test_higher_priorities_are_delivered_first(api: Api) -> None:
+    received = await use(api, lambda connection: send_priorities(connection, -1, None, 3, 10, 1_000, "5"))
+    assert received == [10, 1_000, "5", 3, -1, None]
+
+
+async def test_messages_expire_by_their_own_ttl_and_by_that_of_their_queue(api: Api) -> None:
+    def program(connection: Connection) -> list[int]:
+        queue = Queue("quotes", message_ttl=20)
+        for expiration in (None, 10, 0):
+            Producer(connection).publish(1, routing_key="quotes", expiration=expiration, declare=[queue])
+        return [advance(api, seconds) or info(connection, "quotes").ready for seconds in (1, 10, 10)]
+
+    assert await use(api, program) == [2, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "advice"),
+    [({"max_priority": 10}, "`sybline queues delete tasks`"), ({"message_ttl": 5}, "`sybline queues update tasks`")],
+)
+async def test_an_existing_queue_is_used_as_it_is_with_one_warning(
+    api: Api, caplog: pytest.LogCaptureFixture, arguments: dict[str, int], advice: str
+) -> None:
+    def program(connection: Connection) -> list[Any]:
+        connection.connection.broker.create_queue("tasks", max_messages=1_000_000)
+        queue = Queue("tasks", **arguments)
+        Producer(connection).publish(1, routing_key="tasks", priority=5, declare=[queue])
+        return receive(connection, queue)
+
+    assert await use(api, program) == [1]
+    [warning] = warnings(caplog)
+    assert advice in warning
+
+
+async def test_arguments_that_cannot_apply_are_reported(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+    def program(connection: Connection) -> None:
+        channel = connection.default_channel
+        Queue("tasks", max_priority=255, max_length=5, queue_arguments={"x-queue-type": "quorum"})(channel).declare()
+        assert info(connection, "tasks").options.max_priority == 31
+        with pytest.raises(ChannelError, match=r"x-message-ttl must be a whole number .* not 'soon'"):
+            Queue("other", queue_arguments={"x-message-ttl": "soon"})(channel).declare()
+
+    await use(api, program)
+    unsupported, capped = sorted(warnings(caplog))
+    assert "x-max-length is not supported" in unsupported
+    assert "x-max-priority is 255, but counts as its maximum, 31" in capped
+
+
+async def test_a_deleted_queue_is_created_again_with_its_arguments(api: Api) -> None:
+    def program(connection: Connection) -> Any:
+        Queue("tasks", max_priority=5)(connection.default_channel).declare()
+        connection.connection.broker.delete_queue("tasks")
+        Producer(connection).publish(1, routing_key="tasks")
+        return info(connection, "tasks")
+
+    found = await use(api, program)
+    assert (found.ready, found.options.max_priority) == (1, 5)
+
+
+async def test_a_queue_gets_a_message_once_for_all_its_patterns(api: Api) -> None:
+    orange = Queue("orange", ANIMALS, "*.orange.*")
+    slow = Queue("slow", [binding(ANIMALS, "*.*.rabbit"), binding(ANIMALS, "lazy.#")])
+    everything = Queue("everything", ANIMALS, "#")
+    keys = ["lazy.pink.rabbit", "quick.orange.rabbit", "quick.orange.male.rabbit", "lazy", ""]
+
+    def bind(connection: Connection) -> None:
+        for queue in (orange, slow, everything):
+            queue(connection.default_channel).declare()
+
+    def publish(connection: Connection) -> None:
+        for key in keys:
+            Producer(connection).publish([key], exchange="animals", routing_key=key)  # without declaring it
+        assert [info(connection, name).ready for name in ("orange", "slow", "everything")] == [1, 3, 5]
+        assert receive(connection, orange) == [[keys[1]]]
+        assert receive(connection, slow, 3) == [[keys[0]], [keys[1]], [keys[3]]]
+        orange(connection.default_channel).queue_unbind()
+        everything(connection.default_channel).queue_unbind()
+        with pytest.raises(InconsistencyError):
+            Producer(connection).publish(1, exchange="animals", routing_key="quick.orange.fox")
+
+    await use(api, bind)
+    await use(api, publish)
+
+
+@pytest.mark.parametrize(("name", "key"), [("a/b", "key"), ("*", "key"), ("animals", " key")])
+async def test_topic_routing_accepts_the_names_of_release_0_2_0(api: Api, name: str, key: str) -> None:
+    def program(connection: Connection) -> list[Any]:
+        queue = Queue("all", Exchange(name, "topic"), key)
+        Producer(connection).publish(1, exchange=queue.exchange, routing_key=key, declare=[queue])
+        return receive(connection, queue)
+
+    assert await use(api, program) == [1]
+
+
+async def test_an_old_cluster_delivers_tasks_without_priorities(old_api: Api, caplog: pytest.LogCaptureFixture) -> None:
+    assert await use(old_api, lambda connection: send_priorities(connection, 1, 2, 3)) == [1, 2, 3]
+    for_queue, for_messages = warnings(caplog)
+    assert "without max_priority=10" in for_queue
+    assert "no priority" in for_messages
+
+
+async def test_an_old_cluster_has_countdowns_events_and_temporary_queues_but_no_patterns(
+    old_api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    def program(connection: Connection) -> None:
+        events = Queue("gossip", ANIMALS, "worker.#", durable=False, auto_delete=True, expires=60, message_ttl=5)
+        Producer(connection).publish(1, exchange=ANIMALS, routing_key="worker.online", declare=[events])
+        assert receive(connection, events) == [1]
+        headers = {"task": "shop.work", "eta": "2100-01-01T00:00:00+00:00"}
+        Producer(connection).publish(1, routing_key="tasks", headers=headers)
+        with Consumer(connection, [Queue("tasks")], callbacks=[lambda *_: pytest.fail("the task is not due")]):
+            connection.drain_events(timeout=HANG_S)
+        assert info(connection, "tasks").delayed == 1
+        with pytest.raises(ChannelError, match=r"'\*.orange': until all members run release 0.3.0"):
+            Queue("tasks", ANIMALS, "*.orange")(connection.default_channel).declare()
+
+    await use(old_api, program)
+    assert old_api.log.machine.queue_names() == ["tasks"]
+    assert warnings(caplog) == []

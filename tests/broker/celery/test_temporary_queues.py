@@ -1,0 +1,150 @@
+"""Auto-delete queues, queues that expire, and those of `rpc://`."""
+
+import os
+import uuid
+from typing import Any
+
+import pytest
+from kombu import Connection, Consumer, Exchange, Producer, Queue
+
+from sybline.celery import declarations, results
+from sybline.client.errors import PublishError
+from tests.support.api_server import Api
+from tests.support.kombu_programs import DAY_S, advance, info, receive, until, use
+from tests.support.waiting import HANG_S, wait_for
+
+pytestmark = pytest.mark.slow
+
+OID = str(uuid.uuid3(uuid.NAMESPACE_OID, "a thread"))
+RESULTS = Queue(OID, routing_key=OID, durable=True, auto_delete=True, expires=DAY_S)  # as rpc:// declares it
+
+
+@pytest.fixture(autouse=True)
+def _own_no_queues(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(results, "_owned", {})
+
+
+async def test_an_auto_delete_queue_ends_with_its_last_consumer(api: Api) -> None:
+    def program(connection: Connection) -> None:
+        queue, held = Queue("shared", auto_delete=True), []
+        with Consumer(connection, [queue], callbacks=[lambda body, _: held.append(body)], no_ack=True):
+            Producer(connection).publish(1, routing_key="shared")
+            connection.drain_events(timeout=HANG_S)
+            with connection.clone() as other, Consumer(other, [queue]):
+                until(lambda: api.log.machine.queue("temporary/shared").consumers == 2)
+            Producer(connection).publish(2, routing_key="shared", delivery_mode="transient")
+            connection.drain_events(timeout=HANG_S)
+        assert held == [1, 2]
+        assert api.log.machine.queue_names() == []
+
+    await use(api, program)
+
+
+async def test_an_auto_delete_queue_can_be_declared_again_at_once(api: Api) -> None:
+    def program(connection: Connection) -> list[Any]:
+        queue, received = Queue("replies", Exchange("replies"), "me", auto_delete=True, durable=False), []
+        for number in range(10):
+            Producer(connection).publish(number, exchange="replies", routing_key="me", declare=[queue])
+            received += receive(connection, queue)
+        return received
+
+    assert await use(api, program) == list(range(10))
+
+
+async def test_get_does_not_end_an_auto_delete_queue(api: Api) -> None:
+    queue = Queue("polled", auto_delete=True)
+
+    def fill(connection: Connection) -> None:
+        for number in range(4):
+            Producer(connection).publish(number, routing_key="polled", declare=[queue])
+        bound = queue(connection.default_channel)
+        bound.get().ack()
+        bound.get().reject()
+        bound.get().requeue()
+        assert bound.get().payload == 2  # the end of the channel requeues it
+
+    await use(api, fill)
+    assert await use(api, lambda connection: receive(connection, queue, 2)) == [2, 3]
+
+
+async def test_an_idle_queue_expires_unless_it_is_polled(api: Api) -> None:
+    def program(connection: Connection) -> None:
+        queue = Queue("idle", expires=10)(connection.default_channel)
+        queue.declare()
+        for _ in range(3):
+            advance(api, 6)
+            assert queue.get() is None
+        advance(api, 20)
+        assert api.log.machine.queue_names() == []
+        with pytest.raises(ConnectionError, match="was deleted after its declaration"):
+            queue.consume("tag", lambda _: None)
+
+    await use(api, program)
+
+
+async def test_a_full_temporary_queue_is_reported_and_blocks_no_other(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 1)
+    commands = Exchange("commands", "fanout")
+
+    def program(connection: Connection) -> list[Any]:
+        stuck, other = Queue("stuck", commands, auto_delete=True), Queue("other", commands)
+        Producer(connection).publish(1, exchange=commands, declare=[stuck, other])
+        with pytest.raises(PublishError, match="'temporary/stuck' missed the message"):
+            Producer(connection).publish(2, exchange=commands)
+        return receive(connection, other, 2)
+
+    assert await use(api, program) == [1, 2]
+
+
+async def test_a_full_queue_of_results_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 1)
+
+    def program(connection: Connection) -> list[Any]:
+        producer = Producer(connection)
+        for number in range(3):
+            producer.publish(number, routing_key=OID, declare=[RESULTS], delivery_mode="transient")
+        with pytest.raises(PublishError, match="queue is full"):
+            producer.publish(3, routing_key=OID, delivery_mode="transient")
+        return receive(connection, RESULTS, 3)
+
+    assert await use(api, program, transport_options={"queue_size": 3}) == [0, 1, 2]
+
+
+async def test_results_outlast_their_consumer_for_a_while(api: Api) -> None:
+    """Its process may be killed, or only cut off."""
+
+    def program(connection: Connection) -> None:
+        consumer = Consumer(connection, [RESULTS])
+        consumer.consume()
+        until(lambda: api.log.machine.queue(f"temporary/{OID}").consumers)
+        [subscription] = consumer.channel._by_tag.values()
+        subscription.has_failed = True
+        consumer.cancel()
+        RESULTS(connection.default_channel).declare()  # as for the next task
+        assert info(connection, f"temporary/{OID}").options.expires_ms == results.ABANDONED_MS
+
+    await use(api, program)
+    await wait_for(lambda: not api.log.machine.queue(f"temporary/{OID}").consumers, what="the consumer has ended")
+    api.log.advance(results.ABANDONED_MS / 1000 - 1)
+    assert api.log.machine.queue_names() == [f"temporary/{OID}"]
+    api.log.advance(2)
+    assert api.log.machine.queue_names() == []
+
+
+@pytest.mark.parametrize("is_forked", [False, True])
+async def test_a_process_deletes_only_its_own_results_when_it_exits(api: Api, is_forked: bool) -> None:
+    def program(connection: Connection) -> None:
+        if is_forked:
+            results._owned[f"temporary/{OID}"] = os.getppid(), connection.connection.broker
+        RESULTS(connection.default_channel).declare()
+        results.delete_owned()
+
+    await use(api, program)
+    assert api.log.machine.queue_names() == [f"temporary/{OID}"] * is_forked
+
+
+async def test_a_persistent_result_for_a_process_that_has_ended_creates_no_queue(api: Api) -> None:
+    await use(api, lambda connection: Producer(connection).publish(1, routing_key=OID, delivery_mode="persistent"))
+    assert api.log.machine.queue_names() == []
