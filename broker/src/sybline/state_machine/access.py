@@ -98,7 +98,8 @@ def _may_use_reply_queue(state: State, user: str, action: Action, name: str) -> 
 
 
 def _is_open_reply_name(state: State, user: str, action: Action, name: str) -> bool:
-    if state.version < 3 or not name.startswith(limits.REPLY_QUEUE_PREFIX):
+    # With a slash, the name could stand for a routing key of an exchange.
+    if state.version < 3 or not name.startswith(limits.REPLY_QUEUE_PREFIX) or "/" in name:
         return False
     return not is_denied(state, user, action, name) and not is_denied(state, user, action, ANY)
 

@@ -171,6 +171,11 @@ def test_publishing_to_an_exchange_needs_the_permission_on_exchange_and_key(repl
     assert (reason_of(rejected), replicas.stats("shop.q").ready) == (Reason.FORBIDDEN, 1)
 
 
+def test_an_exchange_with_the_name_of_a_reply_queue_is_not_open_to_everyone(replicas: Replicas) -> None:
+    ann, entity = replicas.user("ann", "CONSUMER"), "sybline.reply.x/key"
+    assert replicas.machine.authorise(ann, Action.SUBMIT_MESSAGE, (entity,)) is not None
+
+
 def test_a_user_without_the_action_gets_the_reply_of_earlier_releases() -> None:
     replicas = Replicas(version=2)
     ann = replicas.user("ann", "PRODUCER")
