@@ -69,7 +69,7 @@ async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Clie
         to=[("", "q"), ("events", "é" * 128)],
         key_numbers=[0] * 7 + [1, 0],
         delays_ms=[0, limits.DELAY_MS_MAX + 1, 1, 0, 0, 0, 0, 0, 0],
-        deliver_at_ms=[0, 0, 1, furthest_ms + 1, 0, 0, 0, 0, furthest_ms],
+        deliver_at_ms=[0, 0, 1, 1, 0, 0, 0, 0, furthest_ms],
         ttls_ms=[0, 0, 0, 0, 2**64 - 1, 0, 0, 0, limits.TTL_MS_MAX],
         priorities=[0] * 5 + [256, 0, 0, 255],
         groups=[""] * 6 + ["é" * 128, "", "g" * 255],
@@ -79,14 +79,23 @@ async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Clie
     assert {each.sequence: each.text for each in response.refusals} == {
         2: "delay_ms must be from 0 to 2592000000, not 2592000001",
         3: "a message may have either delay_ms or deliver_at_ms, not both",
-        4: "deliver_at_ms must be at most 2592000000 ms from now, not 2592000001 ms",
         5: f"ttl_ms must be from 0 to 315360000000, not {2**64 - 1}",
         6: "priority must be from 0 to 255, not 256",
         7: "group of 256 bytes exceeds the limit of 255 bytes",
         8: "routing key of 256 bytes exceeds the limit of 255 bytes",
     }
-    assert [body for _, body in await client.fetch("q")] == [b"1"]
+    assert [body for _, body in await client.fetch("q")] == [b"1", b"4"]
     assert api.log.machine.queue("q").scheduled == 1
+
+
+async def test_a_delivery_time_too_far_ahead_is_still_rejected_when_its_frame_is_resent(api: Api, client: Client):
+    too_far_ms = api.clock.wall_ms() + limits.DELAY_MS_MAX + 60_000
+    request = routed_frame(1, b"1", b"2", deliver_at_ms=[0, too_far_ms])
+    for _ in range(2):
+        (refusal,) = (await publish_frame(client, request)).refusals
+        assert (refusal.sequence, refusal.reason) == (2, "DELAY_TOO_LONG")
+        api.log.advance(120)
+    assert [body for _, body in await client.fetch("q")] == [b"1"]
 
 
 async def test_an_inconsistent_frame_ends_the_stream(client: Client) -> None:

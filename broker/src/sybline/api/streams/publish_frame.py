@@ -76,7 +76,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
         keys, exchanges = split_destinations(destinations)
         _check_keys(keys, exchanges, "destinations")
         rows = _read_rows(request, len(keys), len(bodies))
-        options = read_options(request, destinations, list(map(_key_number, rows)), parts)
+        options = read_options(request, destinations, list(map(_key_number, rows)))
     else:
         keys = tuple(request.routing_keys[:])
         if not has_headers and _is_one_valid_message(request, keys, len(bodies), parts.body_bytes_max):

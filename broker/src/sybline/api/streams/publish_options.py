@@ -4,13 +4,9 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import rejection_error
 from sybline.api.errors import CallError, Word, strip_traceback
 from sybline.api.validation import check_binding_key, check_known_fields, invalid
-from sybline.api.wall_time import wall_time
 from sybline.state_machine.commands import Marks
-from sybline.state_machine.replies import Reason, Rejected
 from sybline.v1 import streams_pb2 as pb
 
 _COLUMNS: Final = ("delays_ms", "deliver_at_ms", "ttls_ms", "priorities", "groups")  # In the order of `Marks`.
@@ -45,7 +41,7 @@ def read_destinations(request: pb.PublishRequest) -> list[tuple[str, str]]:
 
 
 def read_options(
-    request: pb.PublishRequest, destinations: Sequence[tuple[str, str]], key_numbers: Sequence[int], parts: ApiContext
+    request: pb.PublishRequest, destinations: Sequence[tuple[str, str]], key_numbers: Sequence[int]
 ) -> RowOptions:
     """Return the options of a frame whose rows have these key numbers.
 
@@ -57,8 +53,7 @@ def read_options(
     if not has_options(request):
         return RowOptions([], errors)
     marks = _read_marks(request, len(key_numbers))
-    now_ms = wall_time(parts)(parts.log.now_ms())
-    invalid_marks = {each: error for each in set(marks) if (error := _marks_error(each, now_ms))}
+    invalid_marks = {each: error for each in set(marks) if (error := _marks_error(each))}
     if invalid_marks:
         errors |= {at: invalid_marks[each] for at, each in enumerate(marks) if each in invalid_marks}
     return RowOptions(marks, errors)
@@ -87,7 +82,7 @@ def _destination_error(routing_key: str, exchange: str) -> CallError | None:
     return None
 
 
-def _marks_error(marks: Marks, now_ms: int) -> CallError | None:
+def _marks_error(marks: Marks) -> CallError | None:
     if marks.delay_ms and marks.deliver_at_ms:
         return invalid("deliver_at_ms", "a message may have either delay_ms or deliver_at_ms, not both")
     for option, value, most in (
@@ -97,10 +92,6 @@ def _marks_error(marks: Marks, now_ms: int) -> CallError | None:
     ):
         if value > most:
             return invalid(option, "{} must be from 0 to {}, not {}", Word(option), most, value)
-    # The state machine checks this too, but it would reject the other messages of the routing key with them.
-    if marks.deliver_at_ms - now_ms > limits.DELAY_MS_MAX:
-        values = (marks.deliver_at_ms - now_ms, limits.DELAY_MS_MAX)
-        return rejection_error(Rejected(Reason.DELAY_TOO_LONG, values=values))
     if (size := len(marks.group.encode())) > limits.GROUP_BYTES_MAX:
         return invalid("group", "group of {} bytes exceeds the limit of {} bytes", size, limits.GROUP_BYTES_MAX)
     return None

@@ -111,10 +111,12 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
         queues = state.route(exchange, key) or ()
         runs = sum([1 if own is None else 1 + run.count // _SIZES_PER_RUN for run, own, _, _ in of_key])
         stored_runs += runs * len(queues)
-        rejected = rejected or check_run_count(stored_runs) or (_check_delays(state, of_key) if command.marks else None)
+        rejected = rejected or check_run_count(stored_runs)
         if rejected is not None:
             rejections[number] = KeyRejected(number, rejected)
             continue
+        if command.marks and (rejection := _cut_at_long_delay(state, of_key)) is not None:
+            rejections[number] = rejection
         load = load_of(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
         if any(_no_room(state, queue, each) for queue, each in added.items()):
@@ -125,11 +127,18 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
     return rejections
 
 
-def _check_delays(state: State, parts: Iterable[Part]) -> Rejected | None:
-    delay_ms = max([part.due_ms for part in parts]) - state.timer_ms
-    if delay_ms <= limits.DELAY_MS_MAX:
-        return None
-    return Rejected(Reason.DELAY_TOO_LONG, values=(delay_ms, limits.DELAY_MS_MAX))
+def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
+    """Remove the runs of a key from the first that is due too late, and return their rejection (F-1).
+
+    The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
+    """
+    for at, part in enumerate(parts):
+        delay_ms = part.due_ms - state.timer_ms
+        if delay_ms > limits.DELAY_MS_MAX + limits.CLOCK_SKEW_MS_MAX:  # The client's clock may be a little ahead.
+            del parts[at:]
+            rejected = Rejected(Reason.DELAY_TOO_LONG, values=(delay_ms, limits.DELAY_MS_MAX))
+            return KeyRejected(part.run.key_number, rejected, sum(each.run.count for each in parts))
+    return None
 
 
 def _fill(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
