@@ -175,7 +175,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
         ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
         ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
         ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "must not contain ','; give each name by itself"),
-        ("queue: {}", "'queue' is unknown; known are queues, roles, users, settings"),
+        ("queue: {}", "'queue' is unknown; known are queues, exchanges, roles, users, settings"),
         ("settings: {queues.lease_s: 0}", "settings: queues.lease_s: '0' is not allowed; allowed: seconds from 0.1 to"),
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
         ("[1]", "must be a mapping"),
