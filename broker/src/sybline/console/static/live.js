@@ -34,7 +34,8 @@ export function watch(ask, take, { still, failed = showError } = {}) {
     showError("");
     const isAsked = event?.type === "changed",
       snapshot = still && JSON.stringify(data);
-    if (still && !isAsked && (snapshot === before || isUsed(still))) return;
+    const isFirst = before === undefined; // The pointer may rest where the link to this page was.
+    if (still && !isAsked && !isFirst && (snapshot === before || isUsed(still))) return;
     before = snapshot;
     take(data, isAsked);
   }
