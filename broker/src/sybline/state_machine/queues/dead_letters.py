@@ -198,10 +198,10 @@ def _enter(
         return
     key = target.next_key(state.first_free_key)
     assert key is not None
-    is_copy = target.holds_position(position)
+    # The record comes first, because a full target may drop this very message, and then removes its record too.
+    target.moves.add(key, position, facts, is_copy=target.holds_position(position))
     if marks is UNMARKED and target.is_plain:
         target.enter(key, 1, size_bytes, state.now_ms)
     else:
         overflow.store(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)
-    target.moves.add(key, position, facts, is_copy=is_copy)
     target.counters.moved_in += 1

@@ -29,9 +29,11 @@ def store(
     span.entered_s = min(state.now_ms // 1000, SECOND_MAX)
     policy = queue.policy
     keeps_key = policy.dead_letter_exchange and not policy.dead_letter_routing_key
+    # A queue without levels keeps the priority if the message may move on to a queue that has them.
+    keeps_priority = policy.max_priority or policy.routes_dead_letters or queue.dead_letter_of
     kept = MessageMarks(
         marks.ttl_ms if due_ms else 0,
-        marks.priority if policy.max_priority or queue.dead_letter_of else 0,
+        marks.priority if keeps_priority else 0,
         marks.group,
         marks.routing_key if keeps_key and marks.routing_key != queue.name else None,
     )
