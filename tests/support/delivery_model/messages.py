@@ -1,0 +1,252 @@
+"""What happens to messages: publishing, leases, failures, expiry and dead letters (F-1 to F-8, D-8 to D-10)."""
+
+from collections import Counter
+from dataclasses import replace
+from itertools import takewhile
+
+from tests.support.delivery_model.queue import DELAYED, LEASED, PARKED, READY, SCHEDULED, Message, Queue
+from tests.support.delivery_model.routing import Routing
+
+_REJECTIONS = ("discarded", "delivery_limit")
+
+
+class UnspecifiedError(Exception):
+    """The rules allow several outcomes here, and the one of the state machine depends on how it has cut its ranges."""
+
+
+class Messages:
+    """All queues, in the order of their creation, and the clocks."""
+
+    def __init__(self) -> None:
+        self.routing = Routing()
+        self.queues: dict[str, Queue] = {}
+        self.now_ms = 0
+        self.offsets_ms: list[int] = []
+        self._overflowing: list[Queue] = []
+
+    @property
+    def first_offset_ms(self) -> int:
+        """Return wall time minus timer time (L-10)."""
+        return self.offsets_ms[0] if self.offsets_ms else 0
+
+    @property
+    def timer_ms(self) -> int:
+        return self.now_ms + (self.offsets_ms[-1] if self.offsets_ms else 0) - self.first_offset_ms
+
+    def route(self, exchange: str, key: str) -> list[Queue]:
+        names = self.routing.queues(exchange, key)
+        return [queue for name, queue in self.queues.items() if name in names]
+
+    # --- room (F-7) ---
+    def accepts(self, queue: Queue, new: list[Message]) -> bool:
+        """Return whether the messages fit, or the queue skips them, or it can drop enough for them."""
+        sizes = [message.size for message in new]
+        if queue.policy.overflow == "skip" or queue.has_room(sizes):
+            return True
+        if queue.policy.overflow == "reject":
+            return False
+        over, over_bytes = queue.excess(sizes)
+        dropped: list[Message] = []
+        for message in queue.droppable():
+            if over > 0 or over_bytes > 0:
+                dropped.append(message)
+                over, over_bytes = over - 1, over_bytes - message.size
+        leaving = [message.size for message in (*queue.dropped, *dropped)]
+        if over > 0 or over_bytes > 0:
+            # The new messages replace each other, if each of them fits alone. With bytes, the worst case counts.
+            ready = [message.size for message in new if message.due_ms <= self.timer_ms]
+            if over >= len(ready) or over_bytes > sum(ready) - max(ready, default=0):
+                return False
+            leaving += [over_bytes, *[0] * (len(ready) - 2)] if over_bytes > 0 else [0] * over
+        if not queue.has_target:
+            return True
+        oldest = min(dropped, key=queue.messages.index, default=None)
+        targets = self._targets(queue, oldest.key if oldest else None)
+        has_route = bool(targets) or oldest is None
+        is_waiting = len(queue.parked) > len(queue.dropped)
+        return (
+            has_route and not is_waiting and all(t.has_room(leaving) for t in targets if t.policy.overflow == "reject")
+        )
+
+    def store(self, queue: Queue, new: list[Message]) -> None:
+        """Append messages that the queue accepts, and drop what it then has too much."""
+        over, over_bytes = queue.excess([message.size for message in new])
+        for message in new:
+            queue.enter(message, self.timer_ms)
+        while queue.policy.overflow == "drop_oldest" and (over > 0 or over_bytes > 0) and queue.droppable():
+            oldest = queue.droppable()[0]
+            over, over_bytes = over - 1, over_bytes - oldest.size
+            if not queue.has_target:
+                self.remove(queue, oldest, "overflow")
+                continue
+            self._park(queue, oldest, "overflow")
+            queue.dropped.append(oldest)
+            if queue not in self._overflowing:
+                self._overflowing.append(queue)
+
+    def end_entry(self) -> None:
+        while self._overflowing:
+            self.unpark(self._overflowing[0])
+
+    # --- leases ---
+    def lease(self, queue: Queue, consumer: bytes, amount: int, lease_ms: int) -> list[Message]:
+        self.expire([queue])
+        leased: list[Message] = []
+        for message in queue.deliverable():
+            amount = min(amount, message.batch_max or amount)
+            if len(leased) >= amount:
+                break
+            message.state, message.holder, message.deadline_ms = LEASED, consumer, self.now_ms + lease_ms
+            message.leases += 1
+            leased.append(message)
+            checks = queue.lease_checks_ms
+            checks[consumer] = min(checks.get(consumer, message.deadline_ms), message.deadline_ms)
+        return leased
+
+    def fail(self, queue: Queue, message: Message, *, by_client: bool, delay_ms: int = 0) -> None:
+        """Count a failed attempt (N-3), and requeue the message after its own delay or a backoff (F-5)."""
+        message.failures += 1
+        if 0 < queue.attempts <= message.failures and (by_client or queue.has_target):
+            self.dead_letter(queue, message, "delivery_limit")
+        else:
+            self.requeue(queue, message, *((delay_ms, delay_ms) if delay_ms else queue.backoff_ms(message.failures)))
+
+    def requeue(self, queue: Queue, message: Message, delay_ms: int = 0, longest_delay_ms: int = 0) -> None:
+        if message.is_overdue:
+            self.dead_letter(queue, message, "expired")
+            return
+        message.state = DELAYED if delay_ms else READY
+        message.due_ms, message.latest_due_ms = self.timer_ms + delay_ms, self.timer_ms + longest_delay_ms
+
+    def end_leases(self, queue: Queue, leases: list[Message], *, former: bytes) -> None:
+        """End leases without an ack or nack. Only a message that was alone in its response has failed (N-5)."""
+        together = Counter(message.deadline_ms for message in leases)
+        for message in sorted(leases, key=lambda message: message.deadline_ms):
+            count = together[message.deadline_ms]
+            message.holder, message.batch_max = former, 0 if queue.is_dlq else max(1, count // 10)
+            if count == 1:
+                self.fail(queue, message, by_client=False)
+            else:
+                self.requeue(queue, message)
+
+    # --- time ---
+    def expire_leases(self) -> None:
+        queues = list(self.queues.values())
+        checks = [(at, n, consumer) for n, q in enumerate(queues) for consumer, at in q.lease_checks_ms.items()]
+        for _, number, consumer in sorted(check for check in checks if check[0] <= self.now_ms):
+            queue = queues[number]
+            held = [message for message in queue.in_state(LEASED) if message.holder == consumer]
+            del queue.lease_checks_ms[consumer]
+            if later := [message.deadline_ms for message in held if message.deadline_ms > self.now_ms]:
+                queue.lease_checks_ms[consumer] = min(later)
+            self.end_leases(queue, [each for each in held if each.deadline_ms <= self.now_ms], former=consumer)
+
+    def expire(self, queues: list[Queue]) -> None:
+        """Dead-letter or remove expired messages, wherever they are in their queues (F-4)."""
+        timed = [(message.expires_ms, queue, message) for queue in queues for message in queue.messages]
+        due = [each for each in timed if each[0] is not None and each[0] <= self.timer_ms]
+        for _, queue, message in sorted(due, key=lambda each: each[0] or 0):
+            message.expires_ms = None
+            if message.state == LEASED:
+                message.is_overdue = True
+            elif message.state != PARKED and message in queue.messages:
+                self.dead_letter(queue, message, "expired")
+            self.room_made(queue)
+
+    def release_scheduled(self) -> None:
+        """Move the messages that are due to the tail, by due time and position (F-2)."""
+        scheduled = [(queue, message) for queue in self.queues.values() for message in queue.in_state(SCHEDULED)]
+        for queue, message in sorted(scheduled, key=lambda each: each[1].due_ms):
+            if message.due_ms <= self.timer_ms:
+                queue.messages.remove(message)
+                queue.enter(message, self.timer_ms)
+
+    def end_delays(self) -> None:
+        for queue in self.queues.values():
+            for message in queue.in_state(DELAYED):
+                if message.due_ms <= self.timer_ms:
+                    message.state = READY
+
+    # --- dead letters ---
+    def remove(self, queue: Queue, message: Message, reason: str) -> None:
+        queue.messages.remove(message)
+        queue.removed[reason] += 1
+
+    def dead_letter(self, queue: Queue, message: Message, reason: str) -> None:
+        if not queue.has_target:
+            self.remove(queue, message, reason)
+        elif queue.parked or not self._move(queue, message, reason):
+            self._park(queue, message, reason)
+
+    def _park(self, queue: Queue, message: Message, reason: str) -> None:
+        message.state, message.reason = PARKED, reason
+        queue.parked.append(message)
+
+    def room_made(self, letters: Queue) -> None:
+        for queue in self.queues.values():
+            if queue.own_dlq is letters and queue.parked:
+                self.unpark(queue)
+
+    def unpark(self, queue: Queue) -> None:
+        queue.dropped.clear()
+        if queue in self._overflowing:
+            self._overflowing.remove(queue)
+        while queue.parked and self._move(queue, queue.parked[0], queue.parked[0].reason):
+            del queue.parked[0]
+
+    def _targets(self, queue: Queue, key: str | None) -> list[Queue]:
+        if queue.own_dlq is not None:
+            return [queue.own_dlq]
+        if not queue.policy.routes_dead_letters:
+            return []
+        return self.route(queue.policy.dead_letter_exchange, _letter_key(queue, key))
+
+    def _move(self, queue: Queue, message: Message, reason: str) -> bool:
+        """Dead-letter a message to all queues of its route or to none, and return whether it has left (D-8, D-9)."""
+        count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
+        deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
+        letter = Message(message.body, message.body, message.size, None, message.priority, message.group, deaths=deaths)
+        if queue.own_dlq is not None:
+            return self.move_in(queue, message, queue.own_dlq, letter)
+        routed = self._targets(queue, message.key)
+        since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, deaths)]
+        targets = [target for target in routed if target.name not in since_rejection]
+        if message.state != PARKED and any(self._drops_into(target, queue, letter) for target in targets):
+            raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
+        if not routed or not all(target is queue or self.accepts(target, [letter]) for target in targets):
+            return False
+        if targets:
+            queue.messages.remove(message)
+        else:
+            self.remove(queue, message, "cycle")
+        for target in targets:
+            if target.policy.overflow != "skip" or target.has_room([letter.size]):
+                self._store_moved(target, replace(letter, key=_letter_key(queue, message.key)))
+        return True
+
+    def _drops_into(self, queue: Queue, other: Queue, new: Message) -> bool:
+        """Return whether a queue rejects a message, and might take it if the other queue had more room."""
+        if queue is other or (queue.policy.overflow, other.policy.overflow) != ("drop_oldest", "reject"):
+            return False
+        is_target = any(other in self._targets(queue, each.key) for each in queue.messages)
+        return is_target and not self.accepts(queue, [new])
+
+    def move_in(self, source: Queue, message: Message, target: Queue, moved: Message) -> bool:
+        """Move a message to its only target, which never skips it, and does not hold its id twice (P-6)."""
+        if not (message.id == message.body and any(each.id == message.id for each in target.messages)):
+            if not self.accepts(target, [moved]) or (
+                target.policy.overflow == "skip" and not target.has_room([moved.size])
+            ):
+                return False
+            self._store_moved(target, moved)
+        source.messages.remove(message)
+        return True
+
+    def _store_moved(self, target: Queue, moved: Message) -> None:
+        if any(each.id == moved.body for each in target.messages):
+            moved.id = None  # D-10
+        self.store(target, [moved])
+
+
+def _letter_key(queue: Queue, key: str | None) -> str:
+    return queue.policy.dead_letter_routing_key or (queue.name if key is None else key)

@@ -1,0 +1,109 @@
+"""Permissions by name (A-7) and reply queues (F-12), for a user with one role."""
+
+from dataclasses import dataclass
+
+from sybline import limits
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    AddBinding,
+    Bind,
+    Checkout,
+    ConfigureExchange,
+    ConfigureQueue,
+    DeclareExchange,
+    DeclareQueue,
+    DeleteExchange,
+    DeleteQueue,
+    Permission,
+    RemoveBinding,
+    Subscribe,
+)
+from tests.support.delivery_model.messages import Messages
+from tests.support.delivery_model.routing import Binding, Routing
+
+
+def entity(exchange: str, key: str) -> str:
+    return f"{exchange}/{key}" if exchange else key
+
+
+def is_reply_queue(name: str) -> bool:
+    return name.startswith(limits.REPLY_QUEUE_PREFIX)
+
+
+def _includes(entities: tuple[str, ...], name: str) -> bool:
+    return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in entities)
+
+
+@dataclass
+class Role:
+    """It may always publish and consume something, so it may use reply queues."""
+
+    permissions: tuple[Permission, ...]
+    keys: tuple[str, ...]  # All routing keys that are ever published.
+
+    def allows(self, action: Action, *names: str) -> bool:
+        [own] = [each for each in self.permissions if each.action == action]
+        return all(_includes(own.allow, name) and not _includes(own.deny, name) for name in names)
+
+    def denies(self, action: Action, name: str) -> bool:
+        return any(each.action == action and _includes(each.deny, name) for each in self.permissions)
+
+    def may_publish(self, exchange: str, key: str) -> bool:
+        is_reply = not exchange and is_reply_queue(key)
+        return is_reply or self.allows(Action.SUBMIT_BATCHED_MESSAGES, entity(exchange, key))
+
+    def verdict(self, command: object, state: Messages) -> bool | None:
+        """Return whether the command must be allowed or denied, or None if a cautious denial is acceptable."""
+        match command:
+            case DeclareQueue(name=name) if is_reply_queue(name) and command.policy and command.policy.exclusive:
+                is_plain = command.routing_key == name and not command.policy.routes_dead_letters
+                return True if is_plain and not command.dead_letter else self._may_declare(command)
+            case DeclareQueue():
+                return self._may_declare(command)
+            case ConfigureQueue(queue=name):
+                forwards = command.policy is not None and command.policy.routes_dead_letters
+                return self.allows(Action.CREATE_QUEUE, name) and (None if forwards else True)
+            case DeclareExchange(name=name) | ConfigureExchange(name=name):
+                return self.allows(Action.CREATE_QUEUE, name) and self._may_forward(command.alternate)
+            case DeleteQueue(queue=name) | DeleteExchange(name=name):
+                return self.allows(Action.DELETE_QUEUE, name)
+            case Bind():
+                return self.allows(Action.ADD_ROUTING_KEY, command.queue, command.routing_key)
+            case AddBinding() | RemoveBinding():
+                return self._may_bind(command, state.routing)
+            case Checkout(queue=name) | Subscribe(queue=name):
+                is_own = name not in state.queues or state.queues[name].user == command.caller.user
+                return self.allows(Action.GET_MESSAGES, name) or (is_reply_queue(name) and is_own)
+        return True
+
+    def _may_declare(self, command: DeclareQueue) -> bool | None:
+        key = command.routing_key
+        may_bind = self.allows(Action.ADD_ROUTING_KEY, key) or self.allows(Action.CREATE_QUEUE, key)
+        if not self.allows(Action.CREATE_QUEUE, command.name) or not may_bind:
+            return False
+        if self.denies(Action.ADD_ROUTING_KEY, key):
+            return False
+        return None if command.policy is not None and command.policy.routes_dead_letters else True
+
+    def _may_forward(self, exchange: str) -> bool | None:
+        if not exchange or self.allows(Action.CREATE_QUEUE, exchange):
+            return True
+        return None if all(self.may_publish(exchange, each) for each in self.keys) else False
+
+    def _may_bind(self, command: AddBinding | RemoveBinding, routing: Routing) -> bool | None:
+        """A binding must not let its destination read a key on which the user lacks the permission."""
+        action = Action.ADD_ROUTING_KEY if isinstance(command, AddBinding) else Action.DELETE_ROUTING_KEY
+        exchange, pattern = command.exchange, command.routing_key
+        if not self.allows(action, command.destination, entity(exchange, pattern)):
+            return False
+        if exchange not in routing.kinds:
+            return True
+        binding = Binding(exchange, pattern, command.destination)
+        read = [key for key in self.keys if routing.is_match(binding, key)]
+        for key in read:
+            # Whoever may bind `a.*` may bind `a.#`, which also matches `a`, unless that is denied.
+            is_stem = pattern.startswith(key + ".") and not self.denies(action, entity(exchange, key))
+            if not is_stem and not self.allows(action, entity(exchange, key)):
+                return False
+        is_literal = routing.kinds[exchange] == "direct"
+        return True if is_literal or Permission(action, ("*",), ()) in self.permissions else None

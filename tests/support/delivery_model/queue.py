@@ -1,0 +1,120 @@
+"""One queue of the model: a list of messages in the order in which they entered, and a list of subscriptions."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from sybline import limits
+from sybline.state_machine.policy import QueuePolicy
+
+SCHEDULED, READY, LEASED, DELAYED, PARKED = "scheduled", "ready", "leased", "delayed", "parked"
+BLOCKED = "blocked"  # A ready message is listed so while it is not the first of its group.
+
+
+@dataclass(eq=False)
+class Message:
+    """One message of one queue. Due and expiry times are timer time, and the lease has log time (L-10)."""
+
+    id: int | None  # None: a second dead letter of the same message, whose id the state machine chooses (D-10).
+    body: int  # The log position of its body.
+    size: int
+    key: str | None  # None: the queue has not kept it, because it had no use for it (D-8).
+    priority: int = 0
+    group: str = ""
+    own_ttl_ms: int = 0
+    deaths: tuple[tuple[str, str, int], ...] = ()  # The queue, reason and count, latest first.
+    state: str = READY
+    expires_ms: int | None = None
+    is_overdue: bool = False  # It expired while it was leased (F-4).
+    due_ms: int = 0  # When a scheduled or delayed message is ready.
+    latest_due_ms: int = 0  # The state machine chooses the jitter, which may move `due_ms` up to this (F-5).
+    failures: int = 0
+    leases: int = 0
+    holder: bytes = b""  # It stays set after the lease has expired (L-6).
+    deadline_ms: int = 0
+    batch_max: int = 0  # The most messages in a response with this one, or 0 for any number (N-5).
+    reason: str = ""  # Why it is parked.
+
+
+@dataclass
+class Subscription:
+    consumer: bytes
+    user: str
+    name: str
+    ends_ms: int = 0  # It is set once the consumer has gone, and waits for another one of its name.
+
+
+@dataclass(eq=False)
+class Queue:
+    name: str
+    size: int
+    max_bytes: int
+    attempts: int  # -1 means no limit.
+    policy: QueuePolicy
+    user: str
+    own_dlq: "Queue | None" = None
+    is_dlq: bool = False
+    messages: list[Message] = field(default_factory=list)
+    dropped: list[Message] = field(default_factory=list)  # Parked until the end of this log entry (F-7).
+    lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.
+    removed: Counter[str] = field(default_factory=Counter)  # Without an ack and without a target, by reason (G-3).
+    is_tracked: bool = False
+    subscriptions: list[Subscription] = field(default_factory=list)
+    idle_until_ms: int = 0
+    checked: tuple[int, int] = (0, 0)  # Its messages and bytes after the previous log entry.
+    parked: list[Message] = field(default_factory=list)  # In the order in which they move.
+
+    @property
+    def has_target(self) -> bool:
+        return self.own_dlq is not None or self.policy.routes_dead_letters
+
+    def in_state(self, *states: str) -> list[Message]:
+        return [message for message in self.messages if message.state in states]
+
+    def excess(self, sizes: list[int]) -> tuple[int, int]:
+        """Return how many of these new messages, and how many of their bytes, do not fit."""
+        kept = [message.size for message in self.messages if message not in self.dropped]
+        over_bytes = sum(sizes) - max(0, self.max_bytes - sum(kept)) if self.max_bytes else 0
+        return len(sizes) - max(0, self.size - len(kept)), over_bytes
+
+    def has_room(self, sizes: list[int]) -> bool:
+        return max(self.excess(sizes)) <= 0
+
+    def enter(self, message: Message, timer_ms: int) -> None:
+        """Append a message. It is scheduled until it is due (F-1), and its TTL starts then (F-3)."""
+        policy = self.policy
+        if not policy.dead_letter_exchange or policy.dead_letter_routing_key:
+            message.key = None
+        if not (policy.max_priority or policy.routes_dead_letters or self.is_dlq):
+            message.priority = 0
+        self.messages.append(message)
+        message.state = SCHEDULED if message.due_ms > timer_ms else READY
+        ttls = [ttl_ms for ttl_ms in (message.own_ttl_ms, policy.message_ttl_ms) if ttl_ms]
+        if ttls and message.state == READY:
+            message.expires_ms = timer_ms + max(min(ttls), limits.TTL_MS_MIN)
+
+    def level(self, message: Message) -> int:
+        return min(message.priority, self.policy.max_priority)
+
+    def is_blocked(self, message: Message) -> bool:
+        """Return whether an earlier message of its group is still there (F-8)."""
+        if not message.group or self.is_dlq or message.state != READY:
+            return False
+        return message is not next(
+            each for each in self.in_state(READY, LEASED, DELAYED) if each.group == message.group
+        )
+
+    def deliverable(self) -> list[Message]:
+        """Return the messages that may be leased, in the order of delivery (F-6, F-8)."""
+        ready = [message for message in self.in_state(READY) if not self.is_blocked(message)]
+        return sorted(ready, key=lambda message: -self.level(message))
+
+    def droppable(self) -> list[Message]:
+        """Return the ready messages in the order of overflow. A blocked one counts as the lowest level (F-7)."""
+        return sorted(self.in_state(READY), key=lambda message: 0 if self.is_blocked(message) else self.level(message))
+
+    def backoff_ms(self, failures: int) -> tuple[int, int]:
+        """Return the shortest and the longest delay after this many failed attempts (F-5)."""
+        policy = self.policy
+        delay_ms = policy.retry_delay_ms * policy.retry_factor ** (failures - 1)
+        longest_ms = delay_ms * (100 + policy.retry_jitter_percent) // 100
+        return min(delay_ms, policy.retry_delay_max_ms), min(longest_ms, policy.retry_delay_max_ms)

@@ -1,0 +1,97 @@
+"""Subscriptions, the single active consumer and temporary queues (T-9, F-9 to F-11)."""
+
+from sybline import limits
+from sybline.state_machine.commands import Subscribe, Unsubscribe
+from sybline.state_machine.replies import Reason
+from tests.support.delivery_model.messages import Messages
+from tests.support.delivery_model.queue import LEASED, Queue, Subscription
+
+_PROCESS_BYTES = 8
+
+
+class Subscriptions:
+    def __init__(self, messages: Messages) -> None:
+        self._messages = messages
+        self._process_ends_ms: dict[bytes, int] = {}
+
+    def _all(self) -> list[tuple[Queue, Subscription]]:
+        return [(queue, each) for queue in self._messages.queues.values() for each in queue.subscriptions]
+
+    def subscribe(self, queue: Queue, command: Subscribe) -> Reason | None:
+        if not queue.is_tracked or any(each.consumer == command.consumer for _, each in self._all()):
+            return None
+        user = command.caller.user
+        namesakes = [
+            each for each in queue.subscriptions if each.name and (each.user, each.name) == (user, command.name)
+        ]
+        if namesakes:
+            namesakes[0].consumer, namesakes[0].ends_ms = command.consumer, 0
+        elif queue.policy.exclusive and (queue.subscriptions or user != queue.user):
+            return Reason.QUEUE_LOCKED
+        else:
+            queue.subscriptions.append(Subscription(command.consumer, user, command.name))
+        self._process_ends_ms[command.consumer[-_PROCESS_BYTES:]] = self._messages.now_ms + limits.SUBSCRIPTION_MS
+        return None
+
+    def unsubscribe(self, command: Unsubscribe) -> None:
+        for queue, each in self._all():
+            if (queue.name, each.consumer) == (command.queue, command.consumer):
+                if command.linger_ms:
+                    each.ends_ms = each.ends_ms or self._messages.now_ms + command.linger_ms
+                else:
+                    self._end(queue, each)
+
+    def renew(self, process: bytes) -> None:
+        if process in self._process_ends_ms:
+            self._process_ends_ms[process] = self._messages.now_ms + limits.SUBSCRIPTION_MS
+
+    def _end(self, queue: Queue, subscription: Subscription) -> None:
+        queue.subscriptions.remove(subscription)
+        if queue.subscriptions:
+            return
+        if queue.policy.exclusive or queue.policy.auto_delete:
+            self.delete(queue)
+        else:
+            self.use(queue)
+
+    def may_lease(self, queue: Queue, consumer: bytes) -> bool | Reason:
+        """Return whether the consumer's Checkout may lease, or why it is rejected."""
+        policy = queue.policy
+        is_subscribed = any(each.consumer == consumer for each in queue.subscriptions)
+        if not (policy.exclusive or policy.single_active_consumer):
+            if policy.expires_ms and not is_subscribed:
+                self.use(queue, policy.expires_ms // 4)  # It stands for the empty fetches that do not reach the log.
+            return True
+        if not is_subscribed:
+            return Reason.FETCH_NOT_ALLOWED
+        oldest = queue.subscriptions[0]
+        is_busy = policy.single_active_consumer and any(each.holder != consumer for each in queue.in_state(LEASED))
+        return oldest.consumer == consumer and not oldest.ends_ms and not is_busy
+
+    def use(self, queue: Queue, grace_ms: int = 0) -> None:
+        """Restart the idle time of a temporary queue."""
+        idle = [each for each in (queue.policy.expires_ms, queue.policy.exclusive * limits.UNCLAIMED_QUEUE_MS) if each]
+        if idle:
+            queue.idle_until_ms = max(queue.idle_until_ms, self._messages.now_ms + min(idle) + grace_ms)
+
+    def expire(self) -> None:
+        now_ms = self._messages.now_ms
+        silent = {process for process, ends_ms in self._process_ends_ms.items() if ends_ms <= now_ms}
+        for process in silent:
+            del self._process_ends_ms[process]
+        for queue, each in self._all():
+            if each.consumer[-_PROCESS_BYTES:] in silent or 0 < each.ends_ms <= now_ms:
+                self._end(queue, each)
+        for queue in list(self._messages.queues.values()):
+            if not queue.subscriptions and 0 < queue.idle_until_ms <= now_ms:
+                if queue.in_state(LEASED):
+                    self.use(queue)
+                else:
+                    self.delete(queue)
+
+    def delete(self, queue: Queue) -> None:
+        """Delete a queue, and its dead-letter queue if that is empty (Q-4, Q-5)."""
+        self._messages.queues.pop(queue.name, None)
+        self._messages.routing.remove(queue.name, is_exchange=False)
+        if queue.own_dlq is not None and not queue.own_dlq.messages:
+            self.delete(queue.own_dlq)
