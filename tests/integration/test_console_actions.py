@@ -341,7 +341,7 @@ async def test_a_queue_is_created_with_options_and_shows_what_steers_its_message
         await expect(delivery).to_contain_text("Scheduled1Blocked1Overflowdrop_oldestMessage TTL90mMax priority5")
         for body, text in (
             ("second", r"blockedExpires.*Priority3GroupannRouting keyjobs"),
-            ("later", r"Due.*in 10 min"),
+            ("later", r"scheduledDue\d"),
         ):
             await page.get_by_role("button", name=body).click()
             await expect(page.locator("tr.full dl").filter(has_text=re.compile(text))).to_be_visible()
