@@ -1346,6 +1346,12 @@ spec:
                   properties:
                     maxMessages: {<<: *messages, description: Maximum number of dead letters. Defaults to the queue's limit.}
                     maxBytes: {<<: *bytes, description: Maximum total size of dead letters. Defaults to the queue's limit.}
+                    overflow:
+                      description: >-
+                        What a full dead-letter queue does. With reject, the default, dead letters stay in their queue
+                        until there is room. drop_oldest deletes the oldest ones.
+                      type: string
+                      enum: [reject, drop_oldest]
                     messageTtl: {<<: *duration, description: Time until a dead letter expires. By default it never does.}
                     retryDelay: *retryDelay
                     retryDelayMax: *retryDelayMax
