@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api.bodies import BodyReader
+from sybline.api.bodies import BodyReader, EntryBodies
 from sybline.api.convert import MessageIds, read_batch
 from sybline.replication.calls.codec import encode_request
-from sybline.state_machine.commands import Caller, Enqueue, Tick
+from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun, Marks, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import mq_pb2
@@ -65,6 +65,15 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
     numbers = data.draw(st.lists(st.integers(0, len(bodies) - 1), unique=True))
     got = read(BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), one_by_one(3, bodies, *numbers))
     assert got == [(IDS.encode(3 * PER_ENTRY + n), bodies[n]) for n in numbers]
+
+
+def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_apart() -> None:
+    marks = tuple(Marks(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
+    runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
+    entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, marks=marks))
+    assert entry.cost_bytes < len(bodies) + 1_000
+    assert list(entry.find(498, 4, 8)) == [(498, 2, 498 * 8, 8), (500, 2, 500 * 8, 8)]
+    assert [entry.labels.of(number).group for number in (499, 500)] == ["a", "b"]
 
 
 def test_a_run_is_delivered_in_order() -> None:

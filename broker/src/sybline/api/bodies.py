@@ -4,6 +4,7 @@ Decoded entries are kept in an LRU cache with a byte limit, so a batch is decode
 """
 
 import asyncio
+from array import array
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
@@ -23,9 +24,10 @@ from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
+from sybline.util.binary import NUMBERS
 
 _ENTRY_OVERHEAD_BYTES: Final = 512
-_RUN_OVERHEAD_BYTES: Final = 80
+_RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
 _LABEL_OVERHEAD_BYTES: Final = 120
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
@@ -50,14 +52,18 @@ class EntryBodies:
         self.cost_bytes += len(headers.firsts) + len(headers.numbers)
         self.cost_bytes += sum(map(len, headers.sets)) + len(headers.sets) * _SET_OVERHEAD_BYTES
         self.cost_bytes += self.labels.text_bytes + len(self.labels) * _LABEL_OVERHEAD_BYTES
-        self._firsts: list[int] = []  # The number of each run's first message.
-        self._offsets: list[int] = []
-        self._sizes: list[int] = []
-        number = offset = 0
+        # Scattered delays make a run of each message, and are delivered from all their entries at once. So that those
+        # fit into the cache, neighbours with the same size and label share a run here.
+        self._firsts = array(NUMBERS)  # The number of each run's first message.
+        self._offsets = array(NUMBERS)
+        self._sizes = array(NUMBERS)
+        number, offset, size, label_firsts = 0, 0, -1, set(self.labels.firsts)
         for run in plain_runs(command):
-            self._firsts.append(number)
-            self._offsets.append(offset)
-            self._sizes.append(run.size_bytes)
+            if run.size_bytes != size or number in label_firsts:
+                size = run.size_bytes
+                self._firsts.append(number)
+                self._offsets.append(offset)
+                self._sizes.append(size)
             number += run.count
             offset += run.count * run.size_bytes
         self._count = number

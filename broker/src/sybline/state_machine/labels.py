@@ -37,20 +37,22 @@ def marks_of(command: Enqueue) -> tuple[Marks, ...]:
 class LabelRows:
     """The labels of one entry, for finding that of a message."""
 
-    __slots__ = ("_firsts", "_labels", "only", "text_bytes")
+    __slots__ = ("_labels", "firsts", "only", "text_bytes")
 
     def __init__(self, command: Enqueue) -> None:
-        self._firsts: list[int] = []
+        self.firsts: list[int] = []  # The number of the first message of each label.
         self._labels: list[Label | None] = []
         keys, exchanges = command.routing_keys, exchanges_of(command)
         self.text_bytes = sum(map(len, keys + exchanges))  # An estimate of the memory that the names take.
-        number, last_key, last_marks = 0, None, None
+        number, last_key, last_marks = 0, None, NO_MARKS
         for run, marks in zip(command.runs, marks_of(command), strict=True):
             key = run.key_number
-            if key != last_key or marks is not last_marks:
+            if key != last_key or (
+                marks is not last_marks and (marks.priority != last_marks.priority or marks.group != last_marks.group)
+            ):
                 last_key, last_marks = key, marks
                 label = None if key == REMOVED else Label(keys[key], exchanges[key], marks.priority, marks.group)
-                self._firsts.append(number)
+                self.firsts.append(number)
                 self._labels.append(label)
                 self.text_bytes += len(marks.group)
             number += run.count
@@ -61,7 +63,7 @@ class LabelRows:
 
     def of(self, number: int) -> Label | None:
         """Return the label of a message, or None if compaction has removed it."""
-        return self._labels[bisect_right(self._firsts, number) - 1]
+        return self._labels[bisect_right(self.firsts, number) - 1]
 
 
 def split_destinations(destinations: Iterable[tuple[str, str]]) -> tuple[tuple[str, ...], tuple[str, ...]]:
