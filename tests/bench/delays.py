@@ -5,6 +5,7 @@ import contextlib
 import math
 import random
 import tempfile
+import time
 from array import array
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -13,7 +14,7 @@ import sybline
 from tests.bench.calls import percentile
 from tests.bench.checkpoints import run_child
 from tests.bench.delay_costs import FRAME, Costs
-from tests.bench.machine import require_free
+from tests.bench.machine import cpu_s, require_free
 from tests.bench.own_cluster import OwnCluster, running_own_cluster
 from tests.bench.report import MIB, Report
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
@@ -116,12 +117,20 @@ async def _measure_scattered(own: OwnCluster, broker: sybline.Broker, messages: 
             f"and ended {abs(spare_s):.0f} s {'before' if spare_s > 0 else 'AFTER'} the first message was due. "
             f"{messages / window_s:,.0f} messages are due per second.\n"
         )
+        await asyncio.sleep(spare_s)
+        before_s = _cpu_s(cluster)
         with contextlib.suppress(WaitTimedOut):  # The table shows what is missing.
-            left_s = max(0.0, spare_s + window_s) + GRACE_S
+            left_s = max(0.0, first_s + window_s - wall_clock_s()) + GRACE_S
             await wait_for(lambda: came == messages, what="all messages", deadline_s=left_s, poll_s=0.5)
         receiving.cancel()
+    each_us = (_cpu_s(cluster) - before_s) / max(1, came) * 1e6
+    own.report.say(f"The members and the consumer together used {each_us:,.0f} µs of CPU time per message.\n")
     info = await broker.queue_info("later")
     return late_s, info.ready + info.leased + info.scheduled
+
+
+def _cpu_s(cluster: Cluster) -> float:
+    return time.process_time() + sum(cpu_s(member.process.pid) for member in cluster.members.values())
 
 
 async def _publish(broker: sybline.Broker, dues_s: Sequence[float], garbage_mib: int) -> None:
