@@ -1,58 +1,42 @@
 """The composition root: builds one member, and starts and stops it in the right order (C-6, C-7).
 
-It owns the wiring, the startup and shutdown order, and the signal handlers. Every component is built here once and
-passed on through constructors.
+Every component is built once and passed on through constructors.
 """
 
 import asyncio
 import contextlib
-import os
-import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
-from functools import partial
 from importlib.metadata import version
 from typing import TYPE_CHECKING
 
 import structlog
-from starlette.types import ASGIApp
 
 from sybline import limits
 from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.api.in_flight import InFlight
 from sybline.api.server import ApiServer
+from sybline.app.http_listeners import HttpListeners, count_rest_ports, fit_rest_connections
+from sybline.app.readiness import why_not_ready
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
 from sybline.config.common import EffectiveSettings, log_overridden_settings
 from sybline.config.loader import Loaded
 from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks, memory_budget
-from sybline.config.problems import ConfigError
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
 from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
-from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.password_drift import PasswordDriftCheck
-from sybline.definitions.routes import definition_routes, describe_definitions
 from sybline.definitions.startup import ConfigurationApplier, load_definitions
 from sybline.delivery.polls import RecentPolls
-from sybline.errors import DISK_ADVICE, REMOVED, FailStop
-from sybline.http.app import build_app
-from sybline.http.server import HttpServer
 from sybline.replication.member import Member
 from sybline.replication.recovery.recovery_order import carry_out_file
-from sybline.rest.app import RestApi
-from sybline.rest.errors import ERROR_HANDLERS
-from sybline.storage.files import DISK_ERRORS, RealFiles
-from sybline.storage.journal import CorruptData, DirectoryInUse
+from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
 from sybline.telemetry.losses import log_losses, write_losses
 from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.unreadiness import UnreadinessLog
-from sybline.tls.files import TlsFileError
 from sybline.util.fail_stop import end_process, supervise
-from sybline.util.process import open_files_max, raise_open_files_limit, tune_memory
 
 if TYPE_CHECKING:
     from sybline.api.stored_sessions import StoredSessions
@@ -62,7 +46,6 @@ log = structlog.get_logger(__name__)
 
 BOOTSTRAP_POLL_S = 0.05  # The interval for polling whether the initial administrator exists.
 HEALTH_POLL_S = 0.5  # The interval for polling readiness.
-INTERRUPTED_EXIT_CODE = 143  # The exit code after a second SIGTERM, which is as safe as a crash.
 
 
 class StartError(Exception):
@@ -118,11 +101,16 @@ class MemberProcess:
         self._redis: FollowedStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
-        self._rest_capacity = _fit_rest_connections(settings)
+        self._rest_capacity = fit_rest_connections(settings)
         self._api = self._build_api(polls)
-        self._rest = self._build_rest()
-        self._http = self._build_http()
-        self._rest_listener = self._build_rest_listener()
+        self._http = HttpListeners(
+            self._live,
+            self._api,
+            metrics=self._metrics,
+            health=self,
+            capacity=self._rest_capacity,
+            tls=None if self._tls is None else self._tls.http_context,
+        )
         definitions = load_definitions(settings.definitions_file)
         self._takeover = ConfigurationApplier(
             self._member,
@@ -149,24 +137,7 @@ class MemberProcess:
             return "shutting down"
         if not self._is_started:
             return "reading the log"
-        status = self._member.status()
-        if status.removed:
-            return f"{REMOVED}: stop it, its data is needed no more"
-        if not status.configuration_version and not status.is_voter:
-            return "not a member of a cluster yet: add it with `sybline members add`"
-        if status.leader is None:
-            return "no leader is known"
-        if not status.formed:
-            return "the cluster has not formed yet: all its first members must be there once"
-        # A running member is always a few entries behind, because entries are applied after they arrive.
-        to_apply = max(status.last_index, status.leader_commit) - status.applied_index
-        if not status.has_caught_up or to_apply > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
-            if status.lacks_room:
-                return "the disk has no room for the copy of the leader's data that this member needs"
-            return "catching up with what the leader has committed"
-        if not self._member.machine.is_bootstrapped:
-            return "the first administrator is not created yet"
-        return ""
+        return why_not_ready(self._member)
 
     # --- start ---
     async def start(self) -> None:
@@ -181,12 +152,10 @@ class MemberProcess:
         # Recovery may change the member's data, so it runs before the listeners open.
         await asyncio.to_thread(_apply_recovery_order, self._settings)
         async with contextlib.AsyncExitStack() as undo:
-            await self._http.start()
-            # Otherwise, if the start fails during a probe, the last line of the log is about the probe.
-            undo.push_async_callback(self._http.stop)
-            if self._rest_listener is not None:
-                await self._rest_listener.start()
-                undo.push_async_callback(self._rest_listener.stop)
+            for server in self._http.servers:
+                await server.start()
+                # Otherwise, if the start fails during a probe, the last line of the log is about the probe.
+                undo.push_async_callback(server.stop)
             await self._member.start()
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
@@ -195,7 +164,7 @@ class MemberProcess:
             await self._api.start()
             undo.pop_all()
         self._is_started = True
-        self._rest.requests.open()
+        self._http.rest.requests.open()
         log.info("member_started", member=self._member.status().member)
 
     async def become_ready(self) -> None:
@@ -272,10 +241,9 @@ class MemberProcess:
             log.info("leadership_handed_over", done=moved)
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
-        if self._rest_listener is not None:
-            self._rest_listener.stop_listening()
+        self._http.close_rest_port()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
-        await asyncio.gather(self._rest.requests.drain(left_s), self._api.drain(left_s))
+        await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s))
         if failing is not None:
             failing.cancel()
         await self._member.stop()
@@ -283,7 +251,7 @@ class MemberProcess:
             self._logging_losses.cancel()
             # In a single-member cluster, no other member would log the last losses.
             write_losses(self._member.machine.take_losses())
-        await asyncio.gather(*(each.stop() for each in (self._http, self._rest_listener) if each is not None))
+        await asyncio.gather(*(server.stop() for server in self._http.servers))
         if self._tls is not None:
             self._tls.stop()
         if self._stored_sessions is not None:
@@ -320,7 +288,7 @@ class MemberProcess:
             reflection=settings.grpc.reflection,
             connection_age_s=settings.grpc.connection_age_s,
             credentials=None if self._tls is None else self._tls.grpc_credentials(),
-            reserved_files=self._rest_capacity * _count_rest_ports(settings),
+            reserved_files=self._rest_capacity * count_rest_ports(settings),
         )
 
     def _api_parts(self, polls: RecentPolls) -> ApiContext:
@@ -350,50 +318,6 @@ class MemberProcess:
                 memory_and_disk_marks(settings.limits).memory_high_bytes // limits.MEMORY_PER_BODY_MIN,
             ),
         )
-
-    def _build_rest(self) -> RestApi:
-        settings = self._settings
-        return RestApi(
-            self._api.dispatch,
-            origins=[origin.strip() for origin in settings.rest.origins.split(",")],
-            needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
-            request_bytes_max=self._api.request_bytes_max,
-            more=definition_routes,
-            describe_more=describe_definitions,
-        )
-
-    def _build_http(self) -> HttpServer:
-        settings = self._settings
-        app = build_app(
-            metrics=self._metrics,
-            health=self,
-            metrics_need_certificate=settings.metrics.require_client_cert,
-            more=self._rest.mount(self._why_no_rest_on_http_port) if settings.rest.enabled else (),
-            error_handlers=ERROR_HANDLERS,
-        )
-        return self._listener(app, settings.listen.http_port, "HTTP")
-
-    def _build_rest_listener(self) -> HttpServer | None:
-        port = self._settings.listen.rest_port
-        if port is None or not self._settings.rest.enabled:
-            return None
-        routes = self._rest.mount()
-        app = build_app(
-            metrics=self._metrics, health=self, serves_metrics=False, more=routes, error_handlers=ERROR_HANDLERS
-        )
-        return self._listener(app, port, "REST")
-
-    def _listener(self, app: ASGIApp, port: int, purpose: str) -> HttpServer:
-        tls = None if self._tls is None else self._tls.http_context
-        host = self._settings.listen.host
-        return HttpServer(app, host, port, purpose=purpose, capacity=self._rest_capacity, tls=tls)
-
-    def _why_no_rest_on_http_port(self) -> str:
-        if self._live.effective.rest.on_http_port:
-            return ""
-        port = self._settings.listen.rest_port
-        advice = "set listen.rest_port to serve it on another one" if port is None else f"use port {port}"
-        return f"REST is not served on this port (rest.on_http_port is false): {advice}"
 
     def _member_info(self) -> MemberHealthInfo:
         return MemberHealthInfo(
@@ -429,87 +353,7 @@ class MemberProcess:
         self._member.set_watermarks(memory_and_disk_marks(settings.limits))
 
 
-async def run(loaded: Loaded) -> int:
-    """Run a member until SIGTERM or SIGINT, and return the exit status. SIGHUP reloads its files.
-
-    Raises:
-        StartError: it cannot start, or must not continue with these settings.
-    """
-    stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, partial(_interrupt, stop))
-    _allow_open_files()
-    with _reported():
-        member = MemberProcess(loaded)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
-        await member.start()
-    tune_memory(memory_budget(loaded.settings.limits).large_buffer_bytes)
-    becoming_ready = asyncio.create_task(member.become_ready())
-    stopping = asyncio.create_task(stop.wait())
-    await asyncio.wait({becoming_ready, stopping}, return_when=asyncio.FIRST_COMPLETED)
-    if becoming_ready.done():
-        with _reported():
-            becoming_ready.result()
-    else:
-        becoming_ready.cancel()
-    await stopping
-    await member.stop()
-    return 0
-
-
-def _interrupt(stop: asyncio.Event) -> None:
-    if stop.is_set():
-        os._exit(INTERRUPTED_EXIT_CODE)
-    stop.set()
-
-
 def _apply_recovery_order(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
         carry_out_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))
-
-
-def _count_rest_ports(settings: Settings) -> int:
-    if not settings.rest.enabled:
-        return 0
-    return 1 if settings.listen.rest_port is None else 2
-
-
-def _fit_rest_connections(settings: Settings) -> int:
-    """Return the connection limit of each REST port, leaving open files for storage, peers and gRPC."""
-    ports, wanted = _count_rest_ports(settings), settings.rest.max_connections
-    if not ports:
-        return 0
-    possible = int((open_files_max() - limits.OWN_OPEN_FILES_MAX) * limits.REST_OPEN_FILES_RATIO) // ports
-    if possible < wanted:
-        log.warning("rest_connections_limited_by_open_files", allowed=possible, wanted=wanted)
-    return min(wanted, possible)
-
-
-def _allow_open_files() -> None:
-    allowed = raise_open_files_limit()
-    least = limits.OWN_OPEN_FILES_MAX + limits.CLIENT_CONNECTIONS_MIN
-    if allowed < least:
-        raise StartError(
-            f"this process may have {allowed} files and connections open, and needs {least} at least: "
-            "raise the limit (ulimit -n, or LimitNOFILE of the service)"
-        )
-    if allowed < limits.OPEN_FILES_MIN:
-        log.warning("few_open_files_allowed", allowed=allowed, wanted=limits.OPEN_FILES_MIN)
-
-
-@contextmanager
-def _reported() -> Iterator[None]:
-    """Turn every error that a start may raise into a StartError of one line."""
-    try:
-        yield
-    except (CorruptData, DirectoryInUse, ConfigError, TlsFileError, InvalidDefinitions, FailStop, OSError) as error:
-        raise StartError(_one_line(error)) from error
-
-
-def _one_line(error: BaseException) -> str:
-    text = str(error)
-    if isinstance(error, OSError) and error.strerror:
-        text = f"{error.filename}: {error.strerror}" if error.filename else error.strerror
-        text += f". {DISK_ADVICE}" if error.errno in DISK_ERRORS else ""
-    return " ".join(text.split())

@@ -1,0 +1,89 @@
+"""Builds a member's HTTP listeners: the port for health and metrics, and the optional port for REST alone."""
+
+import ssl
+from collections.abc import Callable
+from functools import partial
+
+import structlog
+
+from sybline import limits
+from sybline.api.server import ApiServer
+from sybline.config.reload import LiveSettings
+from sybline.config.settings import Settings
+from sybline.definitions.routes import definition_routes, describe_definitions
+from sybline.http.app import Health, build_app
+from sybline.http.server import HttpServer
+from sybline.rest.app import RestApi
+from sybline.rest.errors import ERROR_HANDLERS
+from sybline.telemetry.metrics import Metrics
+from sybline.util.process import open_files_max
+
+log = structlog.get_logger(__name__)
+
+
+class HttpListeners:
+    """The listeners, and the REST API that they share."""
+
+    def __init__(
+        self,
+        live: LiveSettings,
+        api: ApiServer,
+        *,
+        metrics: Metrics,
+        health: Health,
+        capacity: int,
+        tls: Callable[[], ssl.SSLContext] | None,
+    ) -> None:
+        """`capacity` is the connection limit of each REST port."""
+        self._live = live
+        self._settings = settings = live.effective  # as of the start
+        self.rest = RestApi(
+            api.dispatch,
+            origins=[origin.strip() for origin in settings.rest.origins.split(",")],
+            needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
+            request_bytes_max=api.request_bytes_max,
+            more=definition_routes,
+            describe_more=describe_definitions,
+        )
+        build = partial(build_app, metrics=metrics, health=health, error_handlers=ERROR_HANDLERS)
+        listen = settings.listen
+        app = build(
+            metrics_need_certificate=settings.metrics.require_client_cert,
+            more=self.rest.mount(self._why_no_rest_on_http_port) if settings.rest.enabled else (),
+        )
+        self.servers = [HttpServer(app, listen.host, listen.http_port, purpose="HTTP", capacity=capacity, tls=tls)]
+        self._rest_only: HttpServer | None = None
+        if settings.rest.enabled and listen.rest_port is not None:
+            app = build(serves_metrics=False, more=self.rest.mount())
+            self._rest_only = HttpServer(app, listen.host, listen.rest_port, purpose="REST", capacity=capacity, tls=tls)
+            self.servers.append(self._rest_only)
+
+    def close_rest_port(self) -> None:
+        """Accept no more connections on the REST port. The other port serves probes until the member has stopped."""
+        if self._rest_only is not None:
+            self._rest_only.stop_listening()
+
+    def _why_no_rest_on_http_port(self) -> str:
+        if self._live.effective.rest.on_http_port:
+            return ""
+        port = self._settings.listen.rest_port
+        advice = "set listen.rest_port to serve it on another one" if port is None else f"use port {port}"
+        return f"REST is not served on this port (rest.on_http_port is false): {advice}"
+
+
+def count_rest_ports(settings: Settings) -> int:
+    """Return how many ports may serve REST."""
+    if not settings.rest.enabled:
+        return 0
+    return 1 if settings.listen.rest_port is None else 2
+
+
+def fit_rest_connections(settings: Settings) -> int:
+    """Return the connection limit of each REST port, leaving open files for storage, peers and gRPC."""
+    ports, wanted = count_rest_ports(settings), settings.rest.max_connections
+    if not ports:
+        return 0
+    possible = int((open_files_max() - limits.OWN_OPEN_FILES_MAX) * limits.REST_OPEN_FILES_RATIO) // ports
+    if possible < wanted:
+        log.warning("rest_connections_limited_by_open_files", allowed=possible, wanted=wanted)
+    return min(wanted, possible)
