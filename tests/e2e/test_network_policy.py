@@ -33,7 +33,7 @@ while True:
     for listener in select.select(listening, [], [])[0]:
         listener.accept()[0].close()
 """
-KNOCK: Final = f"""\
+CONNECT: Final = f"""\
 import socket, sys
 def is_open(port):
     try:
@@ -44,17 +44,17 @@ def is_open(port):
 print([port for port in {PORTS} if is_open(port)])
 """
 STARTED_S: Final = 110.0
-IN_FORCE_S: Final = 120.0  # from a changed policy to the nodes' filters; one look at all ports takes some 15 seconds
+EFFECTIVE_S: Final = 120.0  # from a changed policy to the nodes' filters; one probe of all ports takes some 15 seconds
 ENFORCED_S: Final = 30.0
 SERVED: Final = [CLIENT_PORT, HTTP_PORT, REST_PORT]  # to others than members
 
 
-class Door:
+class ProbePod:
     """A pod that listens, and connects to others."""
 
     def __init__(self, kube: Kube, name: str, labels: dict[str, str]) -> None:
         self._kube, self.name = kube, name
-        container = {"name": "door", "image": IMAGE, "command": [PYTHON, "-c", LISTEN]}
+        container = {"name": "probe", "image": IMAGE, "command": [PYTHON, "-c", LISTEN]}
         kube.apply(
             {
                 "apiVersion": "v1",
@@ -77,7 +77,7 @@ class Door:
 
     def reaches(self, address: str) -> list[int]:
         """Return the ports of another pod that it can connect to."""
-        command = [self.name, "--", PYTHON, "-c", KNOCK, address]
+        command = [self.name, "--", PYTHON, "-c", CONNECT, address]
         return list(ast.literal_eval(self._kube.kubectl("exec", *command)))
 
 
@@ -96,37 +96,37 @@ def policy(names: Names, operator: str, **allowed: list[Json]) -> Json:
     return body
 
 
-def require_enforcement(kube: Kube, visitor: Door, address: str) -> None:
+def require_enforcement(kube: Kube, client: ProbePod, address: str) -> None:
     """Skip unless a policy that denies everything has an effect. On some kernels, kind's network ignores policies."""
-    wait_for("all ports are open without a policy", lambda: visitor.reaches(address) == PORTS, deadline_s=IN_FORCE_S)
+    wait_for("all ports are open without a policy", lambda: client.reaches(address) == PORTS, deadline_s=EFFECTIVE_S)
     header = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny-all"}}
     kube.apply({**header, "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}})
     try:
-        wait_for("no port is open", lambda: not visitor.reaches(address), deadline_s=ENFORCED_S)
+        wait_for("no port is open", lambda: not client.reaches(address), deadline_s=ENFORCED_S)
     except Failed:
         missing("this cluster does not enforce NetworkPolicies; kind needs a kernel with CONFIG_NFT_QUEUE")
     kube.kubectl("delete", "networkpolicy", "deny-all")
 
 
-def test_strangers_reach_what_the_spec_gives_them_and_the_operator_what_it_needs(
+def test_other_pods_reach_what_the_spec_allows_and_the_operator_what_it_needs(
     api: KubernetesApi, names: Names, elsewhere: Kube
 ) -> None:
     here = Kube(names.namespace)
-    member, other = (Door(here, f"member-{at}", names.selector) for at in range(2))
-    impostor = Door(here, "impostor", OPERATOR_LABELS)
-    operator = Door(elsewhere, "operator", OPERATOR_LABELS)
-    stranger = Door(elsewhere, "stranger", {})
+    member, other = (ProbePod(here, f"member-{at}", names.selector) for at in range(2))
+    impostor = ProbePod(here, "impostor", OPERATOR_LABELS)
+    operator = ProbePod(elsewhere, "operator", OPERATOR_LABELS)
+    client = ProbePod(elsewhere, "client", {})
     address = other.address()
-    for door in (member, impostor, operator, stranger):
-        door.address()
-    require_enforcement(here, stranger, address)
+    for pod in (member, impostor, operator, client):
+        pod.address()
+    require_enforcement(here, client, address)
 
     def reached() -> list[list[int]]:
-        return [door.reaches(address) for door in (member, operator, stranger, impostor)]
+        return [pod.reaches(address) for pod in (member, operator, client, impostor)]
 
     api.apply(policy(names, elsewhere.namespace))
     open_to_all = [PORTS, SERVED, SERVED, SERVED]
-    wait_for(lambda: f"{open_to_all}, not {reached()}", lambda: reached() == open_to_all, deadline_s=IN_FORCE_S)
+    wait_for(lambda: f"{open_to_all}, not {reached()}", lambda: reached() == open_to_all, deadline_s=EFFECTIVE_S)
     api.apply(policy(names, elsewhere.namespace, clients=[], metrics=[]))
     open_to_none = [[CLIENT_PORT, HTTP_PORT, PEER_PORT], [CLIENT_PORT, HTTP_PORT], [], []]
-    wait_for(lambda: f"{open_to_none}, not {reached()}", lambda: reached() == open_to_none, deadline_s=IN_FORCE_S)
+    wait_for(lambda: f"{open_to_none}, not {reached()}", lambda: reached() == open_to_none, deadline_s=EFFECTIVE_S)
