@@ -135,7 +135,7 @@ def reconcile_once(api: KubernetesApi, names: Names) -> Json:
 def test_a_pod_monitor_comes_and_goes_with_the_spec(api: KubernetesApi, names: Names) -> None:
     key = (MONITORS, "PodMonitor", names.namespace, names.pod_monitor)
     api.apply(cluster(names, image=IMAGE, monitoring={"podMonitor": True}))
-    assert reconcile_once(api, names)["Monitored"]["status"] == "True"
+    assert reconcile_once(api, names)["Monitored"]["reason"] == "NotScraped"
     assert api.get(*key) is not None
     api.apply(cluster(names, image=IMAGE))
     assert reconcile_once(api, names)["Monitored"]["reason"] == "NotAsked"

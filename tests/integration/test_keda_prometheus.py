@@ -1,4 +1,4 @@
-"""A real Prometheus scrapes real members and evaluates the query of examples/keda-prometheus.yaml."""
+"""A real Prometheus scrapes real members, which report that, and evaluates examples/keda-prometheus.yaml's query."""
 
 import asyncio
 import json
@@ -13,7 +13,9 @@ import pytest
 import yaml
 
 import sybline
+from sybline.v1.admin_pb2 import MemberStatusRequest, MemberStatusResponse
 from tests.support import needs
+from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster, http_get
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -51,6 +53,27 @@ async def expect(url: str, values: list[int]) -> None:
         return status == 200 and [int(each["value"][1]) for each in json.loads(text)["data"]["result"]] == values
 
     await wait_until(has_them, what=f"the query's result {values}", poll_s=0.2)
+
+
+async def test_a_member_reports_the_scrapes_of_prometheus_and_no_other_reads(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "cluster") as cluster:
+        await cluster.start_and_wait()
+
+        async def status() -> MemberStatusResponse:
+            return await ask(cluster.addresses[0], "MemberStatus", MemberStatusRequest())
+
+        async def was_scraped() -> bool:
+            return (await status()).scrapes > 0
+
+        async def has_aged() -> bool:
+            return (await status()).last_scrape_age_ms > 2_000
+
+        await cluster.metrics(1)
+        before = await status()
+        assert (before.HasField("scrapes"), before.scrapes, before.last_scrape_age_ms) == (True, 0, 0)
+        with prometheus(cluster, tmp_path):
+            await wait_until(was_scraped, what="a scrape", poll_s=0.5)
+        await wait_until(has_aged, what="the last scrape ages", poll_s=0.5)
 
 
 async def test_the_query_gives_the_backlog_once_and_nothing_without_a_quorum(tmp_path: Path) -> None:

@@ -407,7 +407,7 @@ class _Reconcile:
         refused = [*missing, *(str(error) for error in errors if is_refusal(error))]
         wrong = [_not_valid(refused)] if refused else []
         console = reconcile_console(self._api, self._wanted, self._context.now())
-        return [*wrong, reconcile_pod_monitor(self._api, self._wanted), console]
+        return [*wrong, reconcile_pod_monitor(self._api, self._wanted, seen), console]
 
     def _apply_quiet(self, seen: Observed) -> Iterator[ApiError]:
         """Apply the objects and yield the errors. An object that cannot be written does not hold up the others."""

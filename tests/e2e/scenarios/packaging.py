@@ -20,12 +20,18 @@ from tests.e2e.installation import (
     upgrade_operator,
 )
 from tests.e2e.kube import Failed, Json, Kube, run, wait_for
-from tests.e2e.life import SETTLED_S, Life, Scenario
+from tests.e2e.life import SETTLED_S, Life, Scenario, reason_in
 from tests.e2e.scenarios.disks import claims
 from tests.support.certificates import Authority
 
 CLUSTER_CHART: Final = str(CHARTS / "sybline-cluster")
 EXAMPLES: Final = CHARTS.parent / "examples"
+SCRAPE: Final = """
+import http.client, ssl
+member = http.client.HTTPSConnection("localhost", 7878, context=ssl._create_unverified_context())
+member.request("GET", "/metrics", headers={"X-Prometheus-Scrape-Timeout-Seconds": "10"})
+assert member.getresponse().status == 200
+"""
 
 
 # --- upgrades and removal of the operator ---
@@ -147,9 +153,22 @@ def _provide(there: Life, spec: Json) -> None:
         prometheus_operator.define()
 
 
+def _scrape(there: Life) -> None:
+    """Read each member's metrics as Prometheus does, until the status says so."""
+
+    def is_monitored() -> bool:
+        for pod in there.pods():
+            there.kube.kubectl("exec", pod, "--", "python3", "-c", SCRAPE)
+        return there.condition("Monitored") == "True"
+
+    wait_for("the members are monitored", is_monitored, deadline_s=SETTLED_S)
+
+
 def _check(there: Life, spec: Json) -> None:
     asked = spec.get("monitoring", {}).get("podMonitor", False)
-    assert (there.condition("Monitored") == "True") is asked
+    assert reason_in(there.status(), "Monitored") == ("NotScraped" if asked else "NotAsked")
+    if asked:
+        _scrape(there)
     assert there.condition("TLSReady") == ("True" if there.tls else "False")
     assert _exists(there, "podmonitor") is asked if prometheus_operator.is_defined() else not asked
     assert _exists(there, "networkpolicy") is spec.get("networkPolicy", {}).get("enabled", True)

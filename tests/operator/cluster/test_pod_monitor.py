@@ -1,4 +1,4 @@
-"""A PodMonitor without its resource definition: a condition says so, and everything else goes on."""
+"""The condition Monitored: whether the PodMonitor could be applied, and whether members are scraped."""
 
 from typing import Any
 
@@ -7,8 +7,10 @@ import pytest
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.json_object import Json
+from sybline_operator.planning.observation import Observed, PodSeen
 from sybline_operator.planning.reasons import REFUSALS
 from tests.operator.desired import NAMES, wanted
+from tests.operator.world import own_status
 
 
 class Server:
@@ -33,8 +35,18 @@ class Server:
         return True
 
 
-def keep(server: Any, *, asked: bool = True) -> Any:
-    return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked}))
+SCRAPED = {"scrapes": 5, "last_scrape_age_s": 29.0}
+NEVER = {"scrapes": 0}
+
+
+def keep(server: Any, *members: Json, asked: bool = True, running_s: float = 600.0, interval: str = "30s") -> Any:
+    statuses = {NAMES.pod(at): own_status(at + 1, **told) for at, told in enumerate(members)}
+    pods = tuple(
+        PodSeen(name, at, "", "", "", ready=True, terminating=False, running=True, template="", running_s=running_s)
+        for at, name in enumerate(statuses)
+    )
+    seen = Observed(NAMES, None, pods, statuses=statuses)
+    return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked, "interval": interval}), seen)
 
 
 def test_a_missing_definition_is_a_condition_and_an_event_and_no_crash() -> None:
@@ -62,9 +74,35 @@ def test_an_api_server_that_does_not_answer_or_is_overloaded_ends_the_reconcile(
 
 def test_it_is_applied_once_and_told() -> None:
     server = Server(200)
-    assert keep(server).is_true
+    assert keep(server, SCRAPED).is_true
     server.status = 500  # a second write would be refused
-    assert keep(server).is_true
+    assert keep(server, SCRAPED).is_true
+
+
+@pytest.mark.parametrize(
+    ("members", "who"),
+    [
+        ([], "any member"),
+        ([NEVER, NEVER], "any member"),
+        ([SCRAPED, NEVER], "orders-1"),
+        ([{"scrapes": 5, "last_scrape_age_s": 151.0}, SCRAPED], "orders-0"),
+    ],
+)
+def test_a_pod_monitor_alone_is_not_enough(members: list[Json], who: str) -> None:
+    fact = keep(Server(200), *members)
+    assert (fact.is_true, fact.reason) == (False, "NotScraped")
+    assert f"has not scraped {who} recently" in fact.message
+
+
+def test_a_restart_or_a_long_interval_is_no_outage() -> None:
+    assert keep(Server(200), SCRAPED, NEVER, running_s=20.0).is_true
+    assert not keep(Server(200), NEVER, NEVER, running_s=20.0).is_true
+    assert keep(Server(200), {"scrapes": 5, "last_scrape_age_s": 290.0}, interval="5m").is_true
+
+
+def test_members_of_older_releases_are_not_called_unscraped() -> None:
+    assert keep(Server(200), {}, {}).is_true
+    assert keep(Server(200), {}, SCRAPED).is_true
 
 
 def test_a_pod_monitor_of_another_owner_stays() -> None:

@@ -93,6 +93,8 @@ class MemberHealthInfo:
     session_store_unreachable_because: str = ""
     settings_outweighed: tuple[str, ...] = ()  # this member's settings that the cluster overrides
     certificates: tuple[CertificateInUse, ...] = ()  # empty without TLS
+    scrapes: int = 0  # of the metrics, by Prometheus
+    last_scrape_age_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

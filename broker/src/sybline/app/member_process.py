@@ -332,6 +332,8 @@ class MemberProcess:
             settings_refused_because=self._live.refusal,
             settings_outweighed=self._list_overridden(),
             session_store_unreachable_because="" if self._redis is None else self._redis.store.trouble,
+            scrapes=self._metrics.scrapes,
+            last_scrape_age_s=self._metrics.last_scrape_age_s,
             certificates=tuple(
                 CertificateInUse(each.name, each.left_s, each.ends_soon)
                 for each in (() if self._tls is None else self._tls.stores)

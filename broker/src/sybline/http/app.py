@@ -27,6 +27,8 @@ from sybline.telemetry.metrics import Metrics
 UNMATCHED: Final = "unmatched"  # The metrics label of every path without a route.
 _READY_POLL_S: Final = 0.1
 _NO_STORE: Final = {"cache-control": "no-store"}
+# Prometheus and compatible agents send it. The operator, which reads the page too, does not.
+_SCRAPE_HEADER: Final = "x-prometheus-scrape-timeout-seconds"
 _SLOW_RENDER_S: Final = 0.005  # A metrics page that takes at least this long to render is cached.
 _CACHE_FACTOR: Final = 9  # It is cached for this multiple of its rendering time.
 _CACHE_S_MAX: Final = 5.0  # It is never cached for longer than this.
@@ -68,6 +70,8 @@ def build_app(
     async def metrics_page(request: Request) -> Response:
         if metrics_need_certificate and not has_certificate(request):
             raise HTTPException(403, "a client certificate is required")
+        if _SCRAPE_HEADER in request.headers:
+            metrics.scraped()
         return Response(page.read(), headers={"content-type": CONTENT_TYPE})
 
     page = _MetricsCache(metrics)

@@ -63,6 +63,8 @@ class Metrics:
         self._proposals = Durations(_PROPOSAL_BOUNDS_S)
         self._checkpoints = Durations(_CHECKPOINT_BOUNDS_S)
         self._login_failures = 0
+        self.scrapes = 0
+        self._scraped_s = 0.0
         self._build = label_text(version=version("sybline"), python=platform.python_version())
         self._member: MetricsSource | None = None
         self._tls: Sequence[TlsSource] = ()
@@ -111,6 +113,16 @@ class Metrics:
         self._checkpoints.observe(seconds)
 
     # --- scrapes ---
+    def scraped(self) -> None:
+        """Count a scrape by Prometheus."""
+        self.scrapes += 1
+        self._scraped_s = self._clock.monotonic_s()
+
+    @property
+    def last_scrape_age_s(self) -> float:
+        """Return the time since the last scrape, or 0 if there was none."""
+        return self._clock.monotonic_s() - self._scraped_s if self.scrapes else 0.0
+
     def watch(self, member: MetricsSource) -> None:
         """Include this member's state in every scrape."""
         self._member = member

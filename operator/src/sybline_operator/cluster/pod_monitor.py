@@ -1,4 +1,4 @@
-"""Reconciles the PodMonitor. A missing CRD becomes a condition and blocks nothing else."""
+"""Reconciles the PodMonitor, and reports whether Prometheus scrapes the members. Neither blocks anything else."""
 
 from http import HTTPStatus
 from typing import Final
@@ -7,13 +7,17 @@ from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_o
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
+from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
+from sybline_operator.resource.part import parse_duration
 from sybline_operator.status import Condition
 
 CONDITION: Final = "Monitored"
+_MISSED_SCRAPES_MAX: Final = 3
+_DISCOVERY_S: Final = 60.0  # The time that Prometheus may take to find a new pod.
 
 
-def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Condition:
+def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: Observed) -> Condition:
     """Create or delete the PodMonitor as the spec says, and return the condition.
 
     Raises:
@@ -30,6 +34,21 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted) -> Condition:
         missing = "there is no CRD podmonitors.monitoring.coreos.com"
         why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)
         return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
-    return Condition(
-        CONDITION, True, "PodMonitorApplied", "the PodMonitor exists; Prometheus must select it by its labels"
-    )
+    return _check_scrapes(seen, parse_duration(wanted.spec.monitoring.interval).total_seconds())
+
+
+def _check_scrapes(seen: Observed, interval_s: float) -> Condition:
+    """Return the condition by what the members report. One that has just started does not change it."""
+    counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
+    if seen.statuses and not counting:
+        text = "the PodMonitor exists; members before 0.3.0 do not report whether Prometheus scrapes them"
+        return Condition(CONDITION, True, "PodMonitorApplied", text)
+    age_s_max = _MISSED_SCRAPES_MAX * interval_s + _DISCOVERY_S
+    scraped = {pod for pod, status in counting.items() if status.scrapes and status.last_scrape_age_s <= age_s_max}
+    starting = {pod.name for pod in seen.pods if pod.running_s <= age_s_max}
+    missed = sorted(counting.keys() - scraped - starting)
+    if scraped and not missed:
+        return Condition(CONDITION, True, "Scraped", "Prometheus scrapes the members")
+    who = ", ".join(missed) if scraped else "any member"
+    advice = "it must select the PodMonitor by spec.monitoring.labels, and spec.networkPolicy.metrics must admit it"
+    return Condition(CONDITION, False, "NotScraped", f"Prometheus has not scraped {who} recently; {advice}")

@@ -181,6 +181,8 @@ class MemberStatusSeen:
     short_of: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
     settings_outweighed: tuple[str, ...] = ()  # Configured values that the cluster overrides.
     session_store_unreachable_because: str = ""  # Empty while logins work.
+    scrapes: int | None = None  # By Prometheus, since its start; None if its release does not count them.
+    last_scrape_age_s: float = 0.0
 
     @property
     def is_new(self) -> bool:

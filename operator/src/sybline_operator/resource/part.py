@@ -10,14 +10,14 @@ from pydantic.alias_generators import to_camel
 _SECONDS: Final = {"h": 3600, "m": 60, "s": 1}
 
 
-def _duration(text: Any) -> Any:
+def parse_duration(text: Any) -> Any:
     """Convert "2160h", "30m" or "10s" to a time. Pydantic rejects everything else."""
     if isinstance(text, str) and text[:-1].isdecimal() and text[-1:] in _SECONDS:
         return timedelta(seconds=int(text[:-1]) * _SECONDS[text[-1]])
     return text
 
 
-Duration = Annotated[timedelta, BeforeValidator(_duration)]
+Duration = Annotated[timedelta, BeforeValidator(parse_duration)]
 
 
 def _check_zone(name: str) -> str:

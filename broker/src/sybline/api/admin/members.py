@@ -101,6 +101,8 @@ class Members:
             short_of=facts.short_of,
             settings_outweighed=facts.settings_outweighed,
             session_store_unreachable_because=facts.session_store_unreachable_because,
+            scrapes=facts.scrapes,
+            last_scrape_age_ms=int(facts.last_scrape_age_s * 1000),
             certificates=[
                 admin.MemberCertificate(
                     usage=each.usage, ends_in_ms=max(0, int(each.left_s * 1000)), ends_soon=each.ends_soon
