@@ -186,6 +186,7 @@ e2e-here:  # with SYBLINE_E2E_… set
 	$(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e \
 	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" --durations=5
 	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
+	$(if $(LONG),$(BIN)/python -m tests.e2e.gitops)
 
 e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')

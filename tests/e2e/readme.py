@@ -122,10 +122,10 @@ def main() -> int:
     """Run the commands, check the client's output, and clean up."""
     use_or_exit()
     here, operator = Kube(f"sybline-e2e-{secrets.token_hex(3)}"), Kube(OPERATOR_NAMESPACE)
-    _make_room(operator)
+    make_room(operator)
     create_namespace(here)
     try:
-        with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, _nothing_forbidden(operator.namespace):
+        with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, nothing_forbidden(operator.namespace):
             kubeconfig = _kubeconfig(Path(directory), here.namespace)
             printed = play(kubeconfig)
             open_console(kubeconfig)
@@ -138,14 +138,14 @@ def main() -> int:
         return 1
     finally:
         delete_namespace(here)
-        _uninstall(operator)
+        uninstall(operator)
     print("the README's five commands lead to a client that publishes and consumes", flush=True)
     print(f"{MANIFEST.name} brings the operator as well, and takes only that away", flush=True)
     return 0
 
 
 @contextmanager
-def _nothing_forbidden(namespace: str) -> Iterator[None]:
+def nothing_forbidden(namespace: str) -> Iterator[None]:
     """Let the chart's operator act on all namespaces, its default, and check the audit log for refused requests.
 
     Raises:
@@ -172,7 +172,7 @@ def _kubeconfig(directory: Path, namespace: str) -> str:
     return str(copy)
 
 
-def _make_room(operator: Kube) -> None:
+def make_room(operator: Kube) -> None:
     """Delete what an earlier run left. If other users have objects here, they stay, and this run ends.
 
     Raises:
@@ -183,7 +183,7 @@ def _make_room(operator: Kube) -> None:
         labels = operator.get("namespace", operator.namespace)["metadata"]["labels"]
         if LABEL not in labels:
             raise SystemExit(f"e2e: namespace {operator.namespace} belongs to another user")
-        _uninstall(operator)
+        uninstall(operator)
     for crd in read_crds():
         crd_name = yaml.safe_load(crd)["metadata"]["name"]
         if not exists("crd", crd_name):
@@ -231,7 +231,7 @@ def _everywhere(kind: str, selector: str = "") -> list[Json]:
     return list(json.loads(run(command))["items"])
 
 
-def _uninstall(operator: Kube) -> None:
+def uninstall(operator: Kube) -> None:
     run(["helm", "uninstall", RELEASE, "-n", operator.namespace, "--ignore-not-found", "--wait"])
     run(manifest_commands()[1].split())
     delete_namespace(operator)
