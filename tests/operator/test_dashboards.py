@@ -14,6 +14,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from charts import dashboards
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.telemetry.metrics import Metrics
 from tests.broker.telemetry.test_metrics import Machine, Member, queue
@@ -36,9 +37,8 @@ def member_page() -> str:
     metrics.grpc_started("/MQ.MQEndpoints/Login")
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
     reasons = {"any": 1}
-    metrics.watch(
-        Member(Machine(queue("q", counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))))
-    )
+    counted = queue("q", counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
+    metrics.watch(Member(Machine(counted, queue("skipping", policy=QueuePolicy(overflow="skip")))))
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from sybline.queue_options import Choice, Duration, Limit, Number
+from sybline.queue_options import Duration, Limit, Number, OneOf
 from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.util.durations import parse_duration_ms
 from sybline_operator.json_object import Json
@@ -34,7 +34,7 @@ def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
                 assert bool(re.search(schema["pattern"], text)) == (parse_duration_ms(text) is not None), text
         elif isinstance(option, Number):
             assert (schema["minimum"], schema.get("maximum", option.maximum)) == (option.minimum, option.maximum)
-        elif isinstance(option, Choice):
+        elif isinstance(option, OneOf):
             assert tuple(schema["enum"]) == option.choices
         assert not isinstance(option, Limit) or option.setting in schema["description"]
 

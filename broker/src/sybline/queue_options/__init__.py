@@ -9,7 +9,7 @@ The command line imports this package at every start, so it must not import prot
 
 from sybline.queue_options.combinations import check_combination, check_dead_letter_queue
 from sybline.queue_options.fill import count_messages, fill_ratios
-from sybline.queue_options.kinds import Choice, Duration, Flag, InvalidOption, Limit, Name, Number, QueueField
+from sybline.queue_options.kinds import Duration, Flag, InvalidOption, Limit, Name, Number, OneOf, QueueField
 from sybline.queue_options.options import DEFAULTS, FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
 
 __all__ = [
@@ -17,13 +17,13 @@ __all__ = [
     "FIELDS",
     "LIMITS",
     "POLICY_FIELDS",
-    "Choice",
     "Duration",
     "Flag",
     "InvalidOption",
     "Limit",
     "Name",
     "Number",
+    "OneOf",
     "QueueField",
     "QueueKeywords",
     "QueueOptions",

@@ -143,7 +143,7 @@ class Duration(Number):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Choice(QueueField):
+class OneOf(QueueField):
     """One of a few words."""
 
     default: str

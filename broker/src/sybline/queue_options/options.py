@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, Literal, TypeAlias, TypedDict, get_args
 
 from sybline import limits
-from sybline.queue_options.kinds import Choice, Duration, Flag, Limit, Name, Number, QueueField
+from sybline.queue_options.kinds import Duration, Flag, Limit, Name, Number, OneOf, QueueField
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
 
@@ -59,7 +59,7 @@ class QueueOptions:
         )
     )
     overflow: Overflow | None = _option(  # noqa: RUF009 - it returns a `field`
-        Choice(
+        OneOf(
             choices=get_args(Overflow),
             default="reject",
             applies_to_dead_letters=True,

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from sybline.cli.arguments import parse_text, whole_number
-from sybline.queue_options import Choice, Duration, Flag, Limit, Name, Number, QueueField
+from sybline.queue_options import Duration, Flag, Limit, Name, Number, OneOf, QueueField
 from sybline.util.text import trim
 
 
@@ -31,7 +31,7 @@ def _value_of(field: QueueField) -> dict[str, Any]:
         return {"type": partial(_parse_duration, field), "metavar": "DURATION"}
     if isinstance(field, Number):
         return {"type": whole_number(field.minimum, field.maximum), "metavar": "N"}
-    if isinstance(field, Choice):
+    if isinstance(field, OneOf):
         return {"choices": field.choices}
     if isinstance(field, Flag):
         return {"action": argparse.BooleanOptionalAction}
