@@ -25,7 +25,7 @@ BYTES_MAX, PAUSE_MS_MAX, LATE_MS_MAX = 40, 50, 100  # the aims
 IDLE_SAMPLES = 50  # of each option
 # The first message is due after the time that publishing, compaction and the restart take: a fixed part, and one that
 # grows with the scale. The others are scattered over the window.
-PREPARE_S, PREPARE_SCALED_S, WINDOW_S, GRACE_S = 45.0, 105.0, 160.0, 30.0
+PREPARE_S, PREPARE_SCALED_S, WINDOW_S, GRACE_S = 45.0, 105.0, 360.0, 30.0
 # Garbage between the delayed messages makes their segments sparse, and garbage behind them makes those segments cold.
 GARBAGE_BETWEEN_MIB, GARBAGE_BETWEEN_MIB_MIN, GARBAGE_BEHIND_MIB = 256, 64, 200
 CHECKPOINT_SETTING, CHECKPOINT_ENTRIES = "SNAPSHOT_THRESHOLD", 200  # until the restart, because compaction needs them

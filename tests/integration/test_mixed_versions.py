@@ -14,7 +14,7 @@ from tests.support.client import Client
 from tests.support.cluster import CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
 from tests.support.releases import FIRST, SECOND, THIS, Release, StoredState, installed, stored_state
-from tests.support.streams import publish_frame, routed_frame, stream
+from tests.support.streams import frame, publish_frame, routed_frame, stream
 from tests.support.waiting import wait_for, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
@@ -141,7 +141,7 @@ async def test_no_member_ignores_a_publish_option_beside_the_second_release(
                 ended = await publish.fails_with()
                 assert ended[0] is code
                 assert text in ended[1]
-        response = await publish_frame(new, routed_frame(1, b"", b"now", priorities=[0, 0]))
+        response = await publish_frame(new, frame(1, b"", b"now"))
         assert [(each.sequence, each.text) for each in response.refusals] == [(1, "data must contain some information")]
         assert [body for _, body in await old.fetch("q")] == [b"now"]
 

@@ -1,7 +1,7 @@
 """When members are so short of disk or memory that publishes must be refused (Z-5)."""
 
 from sybline import limits
-from sybline.replication.pressure import Marks, Pressure, Resource, ResourceAlarm
+from sybline.replication.pressure import Pressure, Resource, ResourceAlarm, Watermarks
 
 GIB = 1024 * limits.MIB
 DISK, MEMORY = frozenset({Resource.DISK}), frozenset({Resource.MEMORY})
@@ -14,14 +14,14 @@ def three() -> Pressure:
 
 # --- marks ---
 def test_the_disk_mark_is_five_percent_or_one_gibibyte_whichever_is_smaller() -> None:
-    assert Marks().disk_low_mark_bytes(100 * GIB) == GIB
-    assert Marks().disk_low_mark_bytes(10 * GIB) == GIB // 2
-    assert Marks(disk_low_bytes=9 * GIB, disk_low_ratio=0.5).disk_low_mark_bytes(20 * GIB) == 9 * GIB
+    assert Watermarks().disk_low_mark_bytes(100 * GIB) == GIB
+    assert Watermarks().disk_low_mark_bytes(10 * GIB) == GIB // 2
+    assert Watermarks(disk_low_bytes=9 * GIB, disk_low_ratio=0.5).disk_low_mark_bytes(20 * GIB) == 9 * GIB
 
 
 def test_a_disk_recovers_only_well_above_the_mark() -> None:
     def is_low(free_bytes: int, *, was_low: bool) -> bool:
-        return Marks().is_disk_low(free_bytes=free_bytes, total_bytes=100 * GIB, was_low=was_low)
+        return Watermarks().is_disk_low(free_bytes=free_bytes, total_bytes=100 * GIB, was_low=was_low)
 
     assert not is_low(GIB, was_low=False)
     assert is_low(GIB - 1, was_low=False)
@@ -30,12 +30,12 @@ def test_a_disk_recovers_only_well_above_the_mark() -> None:
 
 
 def test_memory_recovers_only_well_below_the_mark() -> None:
-    marks = Marks(memory_high_bytes=1_000)
+    marks = Watermarks(memory_high_bytes=1_000)
     assert not marks.is_memory_high(1_000, was_high=False)
     assert marks.is_memory_high(1_001, was_high=False)
     assert marks.is_memory_high(990, was_high=True)
     assert not marks.is_memory_high(950, was_high=True)
-    assert not Marks(memory_high_bytes=0).is_memory_high(10**12, was_high=False)
+    assert not Watermarks(memory_high_bytes=0).is_memory_high(10**12, was_high=False)
 
 
 # --- what follows ---

@@ -12,12 +12,12 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.replication import resource_watch
-from sybline.replication.pressure import Marks, Pressure, Resource, ResourceAlarm
+from sybline.replication.pressure import Pressure, Resource, ResourceAlarm, Watermarks
 from sybline.replication.resource_watch import BURST_BYTES, OPEN_FILES, ResourceUse, ResourceWatch
 from tests.support.waiting import HANG_S
 
 MEMBER = 1
-MARKS = Marks(disk_low_bytes=100, disk_low_ratio=0.5, memory_high_bytes=1_000)
+MARKS = Watermarks(disk_low_bytes=100, disk_low_ratio=0.5, memory_high_bytes=1_000)
 
 
 class Machine:
@@ -164,6 +164,6 @@ async def test_few_files_left_are_warned_about_and_refuse_nothing(bench: Bench) 
 
 async def test_other_marks_count_from_the_next_look_on(bench: Bench) -> None:
     await bench.watch.measure()
-    bench.watch.set_watermarks(Marks(disk_low_bytes=600, disk_low_ratio=0.9, memory_high_bytes=400))
+    bench.watch.set_watermarks(Watermarks(disk_low_bytes=600, disk_low_ratio=0.9, memory_high_bytes=400))
     assert sorted(await bench.events()) == [("resource_short", "disk"), ("resource_short", "memory")]
     assert bench.watch.use.disk_low_mark_bytes == 600

@@ -10,7 +10,7 @@ from sybline.addresses import split_address
 from sybline.config.problems import ConfigError
 from sybline.config.settings import LimitsSection, Settings
 from sybline.replication.member import MemberSettings
-from sybline.replication.pressure import Marks
+from sybline.replication.pressure import Watermarks
 from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
@@ -91,13 +91,13 @@ def _own_address(settings: Settings) -> str:
     return f"{host}:{port or settings.listen.peer_port}"
 
 
-def memory_and_disk_marks(chosen: LimitsSection) -> Marks:
+def memory_and_disk_marks(chosen: LimitsSection) -> Watermarks:
     """Return the watermarks at which publishes are rejected. The memory ratio refers to this process's limit."""
     memory_bytes = chosen.memory_high_mark_bytes
     if memory_bytes is None:
         memory_bytes = int(usable_bytes() * chosen.memory_high_mark_ratio)
     counts_mapped_files = chosen.memory_high_mark_bytes is not None
-    return Marks(chosen.disk_low_mark_bytes, chosen.disk_low_mark_ratio, memory_bytes, counts_mapped_files)
+    return Watermarks(chosen.disk_low_mark_bytes, chosen.disk_low_mark_ratio, memory_bytes, counts_mapped_files)
 
 
 def memory_budget(chosen: LimitsSection) -> MemoryBudget:

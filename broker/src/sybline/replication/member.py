@@ -29,7 +29,7 @@ from sybline.replication.interface import (
     ReplicatedLog,
     ReplicationStatus,
 )
-from sybline.replication.pressure import Marks, ResourceAlarm
+from sybline.replication.pressure import ResourceAlarm, Watermarks
 from sybline.replication.raft.member_changes import draw_cluster_uid
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.commands import AnyCommand
@@ -340,7 +340,7 @@ class Member(ReplicatedLog):
         """Return a snapshot with all entries applied so far, for a backup. The caller limits the time."""
         return await open_backup_snapshot(self._taking_part())
 
-    def set_watermarks(self, marks: Marks) -> None:
+    def set_watermarks(self, marks: Watermarks) -> None:
         """Change the disk and memory watermarks. Call this after `start`."""
         self._working().resources.set_watermarks(marks)
 

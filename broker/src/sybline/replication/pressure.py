@@ -27,7 +27,7 @@ class ResourceAlarm:
 
 
 @dataclass(frozen=True, slots=True)
-class Marks:
+class Watermarks:
     """The watermarks that raise an alarm. It clears only well beyond the watermark, so that it does not flap."""
 
     disk_low_bytes: int = limits.DISK_LOW_MARK_BYTES_DEFAULT

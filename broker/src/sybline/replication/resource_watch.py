@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 import structlog
 
 from sybline import limits
-from sybline.replication.pressure import Marks, Pressure, Resource
+from sybline.replication.pressure import Pressure, Resource, Watermarks
 from sybline.util.process import anonymous_bytes, open_files, open_files_max, release_free_memory, resident_bytes
 
 log = structlog.get_logger(__name__)
@@ -80,7 +80,7 @@ class ResourceWatch:
         *,
         member: int,
         directory: Path,
-        marks: Marks,
+        marks: Watermarks,
         pressure: Pressure,
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
@@ -102,7 +102,7 @@ class ResourceWatch:
         self._settled_bytes = 0  # the lowest usage since the heap was trimmed; 0 if not measured since
         self._has_few_files_left = False
 
-    def set_watermarks(self, marks: Marks) -> None:
+    def set_watermarks(self, marks: Watermarks) -> None:
         """Use other watermarks from the next measurement on."""
         self._marks = marks
 

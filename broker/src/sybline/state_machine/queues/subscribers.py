@@ -7,7 +7,7 @@ from sybline.state_machine.versions import Stored
 PROCESS_BYTES: Final = 8  # A consumer's id ends with this many bytes that identify its member process.
 
 
-class Subscription(Stored, frozen=True):
+class Subscriber(Stored, frozen=True):
     """One consumer's place in line."""
 
     user: str
@@ -26,7 +26,7 @@ class SubscribersPage(Stored, frozen=True):
 
     declared_by: str
     idle_until_ms: int
-    subscriptions: list[Subscription]
+    subscriptions: list[Subscriber]
 
 
 class Subscribers:
@@ -37,11 +37,11 @@ class Subscribers:
     def __init__(self, declared_by: str) -> None:
         self.declared_by = declared_by  # The user who may consume from an exclusive queue.
         self.idle_until_ms = 0  # Without subscriptions, the queue is deleted at this log time. 0 means never.
-        self.line: dict[tuple[str, str] | bytes, Subscription] = {}
-        self.by_consumer: dict[bytes, Subscription] = {}
+        self.line: dict[tuple[str, str] | bytes, Subscriber] = {}
+        self.by_consumer: dict[bytes, Subscriber] = {}
         self._ending: dict[bytes, int] = {}
 
-    def put(self, subscription: Subscription) -> Subscription | None:
+    def put(self, subscription: Subscriber) -> Subscriber | None:
         """Append a subscription, or replace the one with its identity and return that."""
         former = self.line.get(subscription.identity)
         if former is not None:

@@ -15,7 +15,7 @@ from sybline.state_machine.commands import RenewSubscriptions, Subscribe, Unsubs
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.subscribers import PROCESS_BYTES, Subscribers, Subscription
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES, Subscriber, Subscribers
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
@@ -37,7 +37,7 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     subscribers = queue.subscribers
     if subscribers is None or command.consumer in state.subscribed:
         return Done(changed=False)
-    subscription = Subscription(caller.user, command.name, command.consumer)
+    subscription = Subscriber(caller.user, command.name, command.consumer)
     if subscription.identity not in subscribers.line:
         if queue.policy.exclusive and (subscribers.line or caller.user != subscribers.declared_by):
             return Rejected(Reason.QUEUE_LOCKED, queue.name)
