@@ -211,7 +211,9 @@ class Messages:
         routed = self._targets(queue, message.key)
         since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, deaths)]
         targets = [target for target in routed if target.name not in since_rejection]
-        if message.state != PARKED and any(self._drops_into(target, queue, letter) for target in targets):
+        is_above_limit = queue in targets and len(queue.messages) > queue.size
+        is_open = is_above_limit or any(self._drops_into(target, queue, letter) for target in targets)
+        if is_open and message.state != PARKED:
             raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
         if not routed or not all(target is queue or self.accepts(target, [letter]) for target in targets):
             return False

@@ -92,7 +92,7 @@ class Model(Messages):
         self.expire_leases()
         self.end_delays()
         for queue in self.queues.values():
-            if queue.parked and not queue.dropped:
+            if queue.parked and (queue.policy.routes_dead_letters or not queue.dropped):
                 self.unpark(queue)
 
     # --- publishing ---

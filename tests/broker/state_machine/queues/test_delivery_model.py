@@ -218,6 +218,21 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             self._tick()
 
     @rule(rng=RANDOMS)
+    def take_over(self, rng: Random) -> None:
+        """One subscriber leaves while it holds messages, and another one comes."""
+        tracked = [name for name, queue in self.model.queues.items() if queue.is_tracked]
+        name, (first, second) = rng.choice(tracked or QUEUES), rng.sample(self.consumers, 2)
+        self._apply(batch(self.replicas.root, (name, b"1"), (name, b"2")))
+        commands = (
+            c.Subscribe(first, name, first.consumer, rng.choice(("", "one"))),
+            c.Checkout(first, name, 1, limits.MIB, 2_000),
+            c.Unsubscribe(name, first.consumer, rng.choice((0, limits.SUBSCRIPTION_LINGER_MS))),
+            c.Subscribe(second, name, second.consumer, "one"),
+            c.Checkout(second, name, 1, limits.MIB, 2_000),
+        )
+        self._apply(c.ConsumerBatch(commands))
+
+    @rule(rng=RANDOMS)
     def close_session(self, rng: Random) -> None:
         caller = rng.choice(self.consumers)
         self._apply(c.CloseSession(caller, is_broken=rng.random() < 0.5))
