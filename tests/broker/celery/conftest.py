@@ -1,3 +1,5 @@
+"""Lets each test see the warnings that a process logs only once."""
+
 import pytest
 
 from sybline.celery import notices

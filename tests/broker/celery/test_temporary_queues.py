@@ -145,6 +145,20 @@ async def test_a_process_deletes_only_its_own_results_when_it_exits(api: Api, is
     assert api.log.machine.queue_names() == [f"temporary/{OID}"] * is_forked
 
 
+async def test_a_process_that_still_consumes_results_exits_without_a_warning(
+    api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    def program(connection: Connection) -> None:
+        Consumer(connection, [RESULTS], callbacks=[lambda *_: None]).consume()
+        Producer(connection).publish(1, routing_key=OID)
+        connection.drain_events(timeout=HANG_S)
+        results.delete_owned()
+
+    await use(api, program)
+    assert api.log.machine.queue_names() == []
+    assert [record.message for record in caplog.records if record.levelname == "WARNING"] == []
+
+
 async def test_a_persistent_result_for_a_process_that_has_ended_creates_no_queue(api: Api) -> None:
     await use(api, lambda connection: Producer(connection).publish(1, routing_key=OID, delivery_mode="persistent"))
     assert api.log.machine.queue_names() == []

@@ -10,15 +10,17 @@ import os
 import re
 from time import monotonic
 from typing import Final
+from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.client.blocking import BlockingBroker
+from sybline.client.blocking import BlockingBroker, BlockingConsumer
 from sybline.client.errors import BrokerError
 
 ABANDONED_MS: Final = 300_000  # Once a queue has had a consumer, it expires after this long without one.
 _EXIT_S: Final = 3.0
 _OID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 _owned: dict[str, tuple[int, BlockingBroker]] = {}  # by queue: the process that declared it first, and its client
+_consumers: WeakValueDictionary[str, BlockingConsumer] = WeakValueDictionary()  # by queue
 log = logging.getLogger(__name__)
 
 
@@ -34,6 +36,11 @@ def delete_at_exit(name: str, broker: BlockingBroker) -> None:
         _owned[name] = process, broker
 
 
+def close_at_exit(name: str, consumer: BlockingConsumer) -> None:
+    """Close a consumer before its queue is deleted at exit. Otherwise the client warns of a broken stream."""
+    _consumers[name] = consumer
+
+
 @atexit.register
 def delete_owned() -> None:
     """Delete the result queues of this process. Those that are left after a few seconds expire."""
@@ -42,6 +49,8 @@ def delete_owned() -> None:
         del _owned[name]
         if process == os.getpid() and (left_s := ends_s - monotonic()) > 0:
             try:
+                if consumer := _consumers.get(name):
+                    consumer.close()
                 broker.delete_queue(name, timeout=left_s)
             except BrokerError as error:
                 log.info("The queue %s stays until it expires: %s", name, error)
