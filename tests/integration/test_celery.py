@@ -16,6 +16,7 @@ from urllib.parse import quote
 import pytest
 
 import sybline
+from sybline.celery.results import is_result_queue
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.releases import SECOND, installed
@@ -287,26 +288,27 @@ async def test_a_task_that_is_revoked_while_it_is_scheduled_does_not_run(local: 
     local.configure(result_backend="rpc://")
     worker = local.start_worker("one", "-P", "solo", "--without-mingle")
     await local.is_ready("one")
-    began_ms = api.log.machine.now_ms
     program = """
 from sybline.celery import countdowns
 countdowns.HELD_S = 0
 app.control.revoke(work.apply_async(["cancelled"], countdown=1).id, reply=True, limit=1, timeout=60)
 work.apply_async(["other"], countdown=1)
+print(f"temporary/{app.thread_oid}", end="")
 """
-    await asyncio.to_thread(local.run, program)
+    assert await asyncio.to_thread(local.run, program) not in api.log.machine.queue_names(), "its results are deleted"
     assert (api.log.machine.queue("celery").scheduled, local.effects()) == (2, [])
     api.log.advance(2.0)
     await local.did({"work other"})
     assert local.effects() == ["work other"]
     worker.kill()
 
-    def has_only_tasks() -> bool:
+    def is_cleaned_up() -> bool:
         api.log.advance(1.0)
-        return api.log.machine.queue_names() == ["celery"]
+        # To look up a revoked task, the worker has declared a queue for results too, which only expires.
+        names = [name for name in api.log.machine.queue_names() if not is_result_queue(name.rpartition("/")[2])]
+        return names == ["celery"]
 
-    await wait_for(has_only_tasks, what="the queues of the producer and the killed worker are deleted")
-    assert api.log.machine.now_ms - began_ms < 3_600_000  # the results did not merely expire
+    await wait_for(is_cleaned_up, what="the queues of the killed worker are deleted")
 
 
 def envelope(body: object, **headers: object) -> bytes:
