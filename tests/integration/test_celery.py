@@ -351,7 +351,8 @@ async def test_malformed_messages_become_dead_letters(local: Application, api: A
 @pytest.mark.parametrize("pool", ["prefork", "solo", "gevent"])
 async def test_a_task_starts_only_after_its_early_ack_is_stored(local: Application, api: Api, pool: str) -> None:
     """The ack of one task fails, because another consumer got it meanwhile. The next one kills the worker at once."""
-    local.configure(task_acks_late=False, worker_prefetch_multiplier=1)
+    # The jump in time would end the subscription of the control queue, and so make the worker reconnect.
+    local.configure(task_acks_late=False, worker_prefetch_multiplier=1, worker_enable_remote_control=False)
     worker = local.start_worker("one", "-P", pool, "-c", "1", "--without-mingle", "--without-gossip")
     await asyncio.to_thread(local.run, "hold.delay(); work.delay('prefetched'); crash.delay()")
     await wait_for(lambda: local.effects() and counts(api) == (1, 1), what="one runs, one is prefetched")
