@@ -104,10 +104,13 @@ class Model(Messages):
         for number in dict.fromkeys(number for number, _ in runs):
             messages = [message for each, run in runs if each == number for message in run]
             queues = self.route(*command.destination(number))
-            reason, count = self._check_key(command, number, messages), 0
+            reason, count = self._check_key(command, number), 0
             if reason is None:
-                count = self._count_accepted({queue: accepted[queue] for queue in queues}, messages)
-                reason = Reason.QUEUE_FULL if count < len(messages) else None
+                latest_ms = self.timer_ms + limits.DELAY_MS_MAX + limits.CLOCK_SKEW_MS_MAX
+                in_time = next((at for at, each in enumerate(messages) if each.due_ms > latest_ms), len(messages))
+                count = self._count_accepted({queue: accepted[queue] for queue in queues}, messages[:in_time])
+                if count < len(messages):
+                    reason = Reason.QUEUE_FULL if count < in_time else Reason.DELAY_TOO_LONG
             if reason is not None:
                 rejections.add((number, reason, "", count))
             for queue in queues:
@@ -134,7 +137,7 @@ class Model(Messages):
             position += run.count
         return runs
 
-    def _check_key(self, command: c.Enqueue, number: int, messages: list[Message]) -> Reason | None:
+    def _check_key(self, command: c.Enqueue, number: int) -> Reason | None:
         exchange, key = command.destination(number)
         role = self._roles.get(command.caller.user)
         if role is not None and not role.may_publish(exchange, key):
@@ -143,8 +146,7 @@ class Model(Messages):
             return Reason.EXCHANGE_NOT_FOUND
         if not self.route(exchange, key):
             return Reason.UNROUTABLE if exchange else Reason.KEY_NOT_FOUND
-        is_too_late = any(message.due_ms - self.timer_ms > limits.DELAY_MS_MAX for message in messages)
-        return Reason.DELAY_TOO_LONG if is_too_late else None
+        return None
 
     def _count_accepted(self, earlier: dict[Queue, list[Message]], messages: list[Message]) -> int:
         def is_accepted(count: int) -> bool:
