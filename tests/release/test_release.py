@@ -40,7 +40,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
     directory, port = tmp_path_factory.mktemp("release"), free_port()
     settings = {
         "version": "0.1",
-        "log": {"level": "fatal", "accesslog": {"disabled": True}},
+        "log": {"level": "error", "accesslog": {"disabled": True}},
         "storage": {"filesystem": {"rootdirectory": str(directory / "registry")}},
         "http": {"addr": f"127.0.0.1:{port}"},
     }
