@@ -105,7 +105,7 @@ async def test_a_role_is_made_replaced_and_deleted(api: Api, call: Call) -> None
     [
         (pb.Right(action="Fetch", allow=["*"]), "invalid field found: 'Fetch'"),
         (pb.Right(action="GetMessages"), "is not allow:<name> or deny:<name>"),
-        (pb.Right(action="CreateQueue", allow=["orders"]), "'CreateQueue' is allowed or denied on '*'"),
+        (pb.Right(action="CreateUser", allow=["orders"]), "'CreateUser' is allowed or denied on '*'"),
         (pb.Right(action="GetMessages", allow=["a#b", "orders.#"]), "is not understood"),
     ],
 )

@@ -73,7 +73,9 @@ def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
             interrupted = is_interrupted(lambda: call(broker), at)
         gc.collect()  # pytest turns a warning of a coroutine into an error
         # Ctrl-C while `run` waits for its threads closes the consumer under them, and the client logs their lost acks.
-        assert not [message for message in caplog.messages if "is delivered again" not in message]
+        # The text depends on whether the ack comes before or after the end of the stream.
+        lost_acks = ("is delivered again", "unconfirmed acks; expect redeliveries")
+        assert not [message for message in caplog.messages if not message.endswith(lost_acks)]
         if not interrupted:
             return
     pytest.fail("the call did not end")
