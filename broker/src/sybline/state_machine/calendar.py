@@ -42,8 +42,11 @@ class Calendar:
 
     def wall_ms_at(self, log_ms: int) -> int:
         """Return the wall time at which the log had this time."""
-        at = max(0, bisect_right(self._steps, log_ms, key=itemgetter(0)) - 1)
-        return log_ms + (self._steps[at][1] if self._steps else 0)
+        steps = self._steps
+        if not steps:
+            return log_ms
+        at = -1 if log_ms >= steps[-1][0] else max(0, bisect_right(steps, log_ms, key=itemgetter(0)) - 1)
+        return log_ms + steps[at][1]
 
     def wall_to_timer(self, wall_ms: int) -> int:
         """Convert a wall time to timer time."""

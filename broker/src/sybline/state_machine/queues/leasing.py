@@ -107,7 +107,7 @@ def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> D
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
         return forbidden(Action.GET_MESSAGES, queue.name)
-    if queue.subscribers is None and not ttl.has_expired(state, queue):
+    if queue.subscribers is None and (queue.marked is None or not ttl.has_expired(state, queue)):
         return _decide_leases(state, queue, command)
     is_subscribed = queue.subscribers is not None and caller.consumer in queue.subscribers.by_consumer
     if not is_subscribed and (rejected := subscriptions.check_fetch(queue)) is not None:

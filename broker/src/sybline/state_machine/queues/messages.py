@@ -103,8 +103,10 @@ class QueueMessages(Paged):
     @property
     def total(self) -> int:
         """Messages in every state (Q-2)."""
-        total = self.ready + self.leased.messages + self.delayed.messages + self.parked.spans.messages
-        return total if self.marked is None else total + self.scheduled + self.blocked
+        busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages
+        if self.marked is None:
+            return busy + self.fresh.messages + self.returned.messages
+        return busy + self.ready + self.scheduled + self.blocked
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
         """Return the bytes of messages of one run, which has this size."""
