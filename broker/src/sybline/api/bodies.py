@@ -79,7 +79,7 @@ class EntryBodies:
             here = min(stop, end) - number
             # After compaction, an acked message keeps its position, but has an empty body and no label.
             size = self._sizes[run]
-            if (size == size_bytes or any_size) if size else (not size_bytes and self.labels.of(number) is not None):
+            if (size == size_bytes or any_size) if size else (not size_bytes and self.labels.of(number, 0) is not None):
                 yield number, here, self._offsets[run] + (number - self._firsts[run]) * size, size
             number += here
             run += 1
@@ -158,7 +158,7 @@ class BodyReader:
         number = position % _PER_ENTRY
         bodies, only_label = memoryview(entry.bodies), entry.labels.only
         for first, count, offset, size in entry.find(number, messages, delivery.size_bytes):
-            id_, label = first_id + first - number, only_label or entry.labels.of(first)
+            id_, label = first_id + first - number, only_label or entry.labels.of(first, size)
             assert label is not None
             for here, headers in entry.headers.of(first, count):
                 yield id_, here, bodies[offset : offset + here * size], headers, label

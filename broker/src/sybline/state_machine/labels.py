@@ -37,19 +37,23 @@ def marks_of(command: Enqueue) -> tuple[Marks, ...]:
 class LabelRows:
     """The labels of one entry, for finding that of a message."""
 
-    __slots__ = ("_labels", "firsts", "only", "text_bytes")
+    __slots__ = ("_labels", "firsts", "has_empty", "only", "text_bytes")
 
     def __init__(self, command: Enqueue) -> None:
         self.firsts: list[int] = []  # The number of the first message of each label.
         self._labels: list[Label | None] = []
         keys, exchanges = command.routing_keys, exchanges_of(command)
         self.text_bytes = sum(map(len, keys + exchanges))  # An estimate of the memory that the names take.
+        # Without empty bodies, their size identifies removed messages. They then get no rows, because an entry whose
+        # messages left in a scattered order would otherwise have hundreds, and crowd others out of the body cache.
+        self.has_empty = any(not run.size_bytes and run.key_number != REMOVED for run in command.runs)
         number, last_key, last_marks = 0, None, NO_MARKS
         for run, marks in zip(command.runs, marks_of(command), strict=True):
             key = run.key_number
-            if key != last_key or (
-                marks is not last_marks and (marks.priority != last_marks.priority or marks.group != last_marks.group)
-            ):
+            is_same = key == last_key and (
+                marks is last_marks or (marks.priority == last_marks.priority and marks.group == last_marks.group)
+            )
+            if not is_same and (key != REMOVED or self.has_empty):
                 last_key, last_marks = key, marks
                 label = None if key == REMOVED else Label(keys[key], exchanges[key], marks.priority, marks.group)
                 self.firsts.append(number)
@@ -61,8 +65,10 @@ class LabelRows:
     def __len__(self) -> int:
         return len(self._labels)
 
-    def of(self, number: int) -> Label | None:
-        """Return the label of a message, or None if compaction has removed it."""
+    def of(self, number: int, size_bytes: int) -> Label | None:
+        """Return the label of a message that has this size in the entry, or None if compaction has removed it."""
+        if not (size_bytes or self.has_empty):
+            return None
         return self._labels[bisect_right(self.firsts, number) - 1]
 
 

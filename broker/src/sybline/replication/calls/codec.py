@@ -164,6 +164,6 @@ def _live_parts(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[t
                 run = next(runs, None)
                 continue
             part = min(end, first + run.count) - number
-            if (label := labels.of(number)) is not None:
+            if (label := labels.of(number, run.size_bytes)) is not None:
                 yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes, label
             number += part
