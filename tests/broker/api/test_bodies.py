@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sybline import limits
 from sybline.api.bodies import BodyReader, EntryBodies
 from sybline.api.convert import MessageIds, read_batch
-from sybline.replication.calls.codec import encode_request
+from sybline.replication.calls.codec import decode_command, encode_request, thin
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun, Marks, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Delivery
@@ -73,7 +73,7 @@ def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_a
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, marks=marks))
     assert entry.cost_bytes < len(bodies) + 1_000
     assert list(entry.find(498, 4, 8)) == [(498, 2, 498 * 8, 8), (500, 2, 500 * 8, 8)]
-    assert [entry.labels.of(number).group for number in (499, 500)] == ["a", "b"]
+    assert [entry.labels.of(number, 8).group for number in (499, 500)] == ["a", "b"]
 
 
 def test_a_run_is_delivered_in_order() -> None:
@@ -154,3 +154,12 @@ def test_what_is_on_disk_is_read_ahead_piece_by_piece_and_comes_in_order() -> No
     assert entries.asked == [[1, 2, 3, 4, 5], [3, 4, 5], [5]]
     read(reader, deliveries)
     assert len(entries.asked) == 3, "what is in the cache is not read again"
+
+
+def test_an_entry_whose_messages_left_in_a_scattered_order_stays_small_in_the_cache() -> None:
+    runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(Marks(delay_ms=1 + n) for n in range(1_000))
+    payload = encode_request(1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), marks=marks))
+    entry = EntryBodies(decode_command(thin(payload, [(n, 1) for n in range(1, 1_000, 4)])))
+    assert entry.cost_bytes < 10_000
+    assert [found[0] for found in entry.find(0, 8, 8)] == [1, 5]
+    assert list(entry.find(0, 8, 0)) == []

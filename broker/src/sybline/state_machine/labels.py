@@ -10,6 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, Marks
+from sybline.util.binary import NUMBERS, column_from
 
 # The key number of a run whose messages compaction has removed. Their size of 0 could also be that of an empty body.
 REMOVED: Final = -1
@@ -47,6 +48,8 @@ class LabelRows:
         # Without empty bodies, their size identifies removed messages. They then get no rows, because an entry whose
         # messages left in a scattered order would otherwise have hundreds, and crowd others out of the body cache.
         self.has_empty = any(not run.size_bytes and run.key_number != REMOVED for run in command.runs)
+        if isinstance(command, EnqueueFrame) and command.sizes:
+            self.has_empty |= 0 in column_from(NUMBERS, command.sizes)
         number, last_key, last_marks = 0, None, NO_MARKS
         for run, marks in zip(command.runs, marks_of(command), strict=True):
             key = run.key_number

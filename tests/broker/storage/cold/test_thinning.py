@@ -139,7 +139,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     assert command is not None
     stored = EntryBodies(command)
     return {
-        number: (stored.labels.of(number), next(stored.headers.of(number, 1))[1], body)
+        number: (stored.labels.of(number, len(body)), next(stored.headers.of(number, 1))[1], body)
         for number, (_, _, sent) in enumerate(messages)
         for body in found(stored, number, 1, len(sent))
     }
