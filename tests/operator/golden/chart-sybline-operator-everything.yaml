@@ -365,7 +365,7 @@ spec:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
         summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes
           to its routing keys are rejected
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 1
+      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
       for: 1m
       labels:
         severity: critical
@@ -374,7 +374,7 @@ spec:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
         summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a
           limit or above
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio) >= 0.9
+      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
       for: 5m
       labels:
         severity: warning
@@ -383,7 +383,8 @@ spec:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes
         summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes:
           {{ $labels.reason }}'
-      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total[5m])) > 0
+      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m]))
+        > 0
       labels:
         severity: warning
     - alert: SyblineMessageUnacked
@@ -398,8 +399,8 @@ spec:
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/administration.md#dead-letters
-        summary: The dead-letter queue of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}
-          is full, so failed messages stay in the queue itself
+        summary: The dead letters of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay
+          in the queue itself, because their target is full or missing
       expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
       for: 5m
       labels:
@@ -441,6 +442,15 @@ spec:
         runbook_url: https://git.example/sybline/docs/configuration.md#changing-settings-of-a-running-member
         summary: '{{ $labels.namespace }}/{{ $labels.pod }} rejected new settings and keeps the old ones: see its log'
       expr: increase(sybline_settings_reloads_refused_total[15m]) > 0
+      labels:
+        severity: warning
+    - alert: SyblineClocksDiffer
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/clocks.md#finding-a-wrong-clock
+        summary: 'The wall clocks of the members of {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} differ: check
+          NTP on their nodes'
+      expr: max by (namespace, sybline_io_cluster) (abs(sybline_peer_clock_skew_seconds)) > 1
+      for: 10m
       labels:
         severity: warning
     - alert: SyblineElections
