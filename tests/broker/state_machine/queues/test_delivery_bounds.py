@@ -51,6 +51,7 @@ def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_rem
     assert replicas.fetch(replicas.root, "q-dlq") == ids[:10]
 
 
+@pytest.mark.slow
 def test_a_run_without_a_dead_letter_target_expires_in_one_step(replicas):
     declare(replicas, "q", 100_000, message_ttl_ms=100)
     publish(replicas, "q", (100_000, Marks(group="one")))

@@ -10,6 +10,8 @@ from sybline.state_machine.queues.delays import DelayedRanges
 from sybline.state_machine.queues.key_table import OBJECTS, Timetable
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 
+pytestmark = pytest.mark.slow
+
 
 def reloaded(table, loaded):
     capture = Capture(1)

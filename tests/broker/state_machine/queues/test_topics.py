@@ -24,6 +24,7 @@ def matches(pattern: list[str], key: list[str]) -> bool:
 
 @settings(max_examples=150)
 @given(toggled=st.lists(PATTERNS, max_size=12), keys=st.lists(KEYS, min_size=1, max_size=8), data=st.data())
+@pytest.mark.slow
 def test_the_trie_matches_like_a_naive_matcher_while_patterns_come_and_go(
     toggled: list[str], keys: list[str], data: st.DataObject
 ) -> None:

@@ -14,7 +14,7 @@ from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
-RELEASED_PER_TICK_MAX: Final = 400  # Each message takes about 50 us, and a tick cannot be interrupted.
+RELEASED_PER_TICK_MAX: Final = 250  # Each message takes 50 to 150 us, and a tick cannot be interrupted.
 
 
 def store(
