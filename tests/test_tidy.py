@@ -33,6 +33,7 @@ def test_no_init_file_shadows_the_standard_library() -> None:
     assert found == []
 
 
+@pytest.mark.slow
 def test_every_module_says_what_it_owns() -> None:
     silent = []
     for path in own_modules():
@@ -61,6 +62,7 @@ def class_scopes(table: symtable.SymbolTable) -> Iterator[symtable.SymbolTable]:
         yield from class_scopes(inner)
 
 
+@pytest.mark.slow
 def test_no_field_or_method_hides_a_type_that_its_class_annotates_with() -> None:
     """From Python 3.14 on, annotations are evaluated later, and find the class's own names first."""
     hidden = []
@@ -156,6 +158,7 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
     assert found == []
 
 
+@pytest.mark.slow
 def test_broad_excepts_stand_only_at_the_named_edges() -> None:
     edges = {
         "broker/src/sybline/api/dispatch.py",

@@ -24,6 +24,7 @@ def requests() -> st.SearchStrategy[pb.PublishRequest]:
     )
 
 
+@pytest.mark.slow
 @given(requests(), st.lists(SIZES, max_size=3))
 def test_a_message_with_a_large_field_is_the_one_that_protobuf_knows(
     request: pb.PublishRequest, sizes: list[int]

@@ -159,6 +159,7 @@ def test_no_member_restarts_with_a_secret_that_it_could_not_use(
     assert kube.objects[WORKLOAD]["spec"]["template"] != before
 
 
+@pytest.mark.slow
 def test_a_pepper_that_does_not_exist_is_named_before_a_member_restarts_without_it(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"pepperSecretRef": {"name": "redis"}}
     settle(kube)

@@ -42,6 +42,7 @@ def assert_is_a_text(text: str) -> None:
     assert not any(reserved.casefold() in squeezed for reserved in RESERVED_TEXTS)
 
 
+@pytest.mark.slow
 @given(st.lists(values, max_size=30), st.sampled_from(["{}", "no {} ", "'{}', ", "transport: {}"]))
 def test_no_text_has_a_reserved_part_a_second_line_or_more_than_a_kibibyte(chosen: list[str | int], piece: str) -> None:
     assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))

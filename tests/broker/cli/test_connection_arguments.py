@@ -107,6 +107,7 @@ def test_a_variable_that_is_of_no_use_is_named(
     assert capfd.readouterr().err == f"sybline: {words}\n"
 
 
+@pytest.mark.slow
 async def test_white_space_around_a_secret_is_no_part_of_it_unless_the_user_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

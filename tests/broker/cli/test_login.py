@@ -64,6 +64,7 @@ async def test_after_a_login_commands_need_no_arguments_until_it_ends(api: Api, 
     assert (await typed("queues list"))[0] == 2
 
 
+@pytest.mark.slow
 async def test_logins_have_names_and_arguments_and_variables_outweigh_them(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -65,6 +65,7 @@ async def test_arguments_that_would_be_ignored_are_rejected(typed: Typed) -> Non
     assert "no user is named" in (await typed("queues disallow orders"))[1]
 
 
+@pytest.mark.slow
 async def test_a_list_whose_last_user_was_deleted_is_shown_and_stays_closed(api: Api, typed: Typed) -> None:
     await typed("queues create audit --dead-letters")
     await api.add_user("ann", "CONSUMER")

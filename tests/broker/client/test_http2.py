@@ -107,6 +107,7 @@ with connect() as broker:
 """
 
 
+@pytest.mark.slow
 async def test_a_forked_child_connects_and_keeps_no_message_of_its_dead_parent(api: Api) -> None:
     environment = {"PATH": os.environ["PATH"], "SYB_PASSWORD": ADMIN_PASSWORD, "ADDRESS": api.address, "ADMIN": ADMIN}
     async with asyncio.timeout(2 * WAIT_S), connect(api.address) as broker:

@@ -406,6 +406,7 @@ def told(path: Path | None, environment: Mapping[str, str]) -> tuple[str, ...]:
     return ()
 
 
+@pytest.mark.slow
 @given(environment=st.dictionaries(st.sampled_from(VARIABLES), TEXTS, max_size=12))
 def test_whatever_the_variables_hold_the_answer_is_settings_or_lines(environment: dict[str, str]) -> None:
     assert all(line.isprintable() for line in told(None, environment))

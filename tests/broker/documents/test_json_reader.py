@@ -24,6 +24,7 @@ def count(value: Any) -> int:
     return 1 + sum(map(count, inner))
 
 
+@pytest.mark.slow
 @given(VALUES, st.sampled_from([None, "\t"]), st.booleans(), st.sampled_from(["utf-8", "utf-8-sig"]))
 def test_valid_json_is_read_up_to_exactly_the_limit(value: Any, indent: Any, escaped: bool, encoding: str) -> None:
     raw = json.dumps(value, indent=indent, ensure_ascii=escaped).encode(encoding)

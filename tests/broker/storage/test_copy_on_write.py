@@ -21,6 +21,7 @@ async def warned_file_systems(directory: Path) -> list[str]:
     return [line["file_system"] for line in lines if line["event"] == "disk_copies_on_write"]
 
 
+@pytest.mark.slow
 async def test_on_btrfs_a_new_directory_is_overwritten_in_place_and_a_copy_of_it_causes_a_warning(
     tmp_path: Path,
 ) -> None:

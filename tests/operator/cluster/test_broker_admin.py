@@ -17,6 +17,7 @@ def test_a_member_that_accepts_a_connection_and_is_silent_does_not_get_the_time_
             admin.transfer_leadership(1)
 
 
+@pytest.mark.slow
 def test_clusters_that_are_reconciled_at_once_share_one_event_loop() -> None:
     """gRPC writes errors into the log again and again if a process has several."""
     code = """

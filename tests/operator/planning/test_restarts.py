@@ -368,6 +368,7 @@ SPECS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(spec=SPECS, images=st.tuples(*[st.sampled_from(["sybline:1", "sybline:2"])] * 2))
 def test_an_upgrade_of_the_operator_alone_restarts_no_member(spec: dict[str, Any], images: tuple[str, str]) -> None:
@@ -376,6 +377,7 @@ def test_an_upgrade_of_the_operator_alone_restarts_no_member(spec: dict[str, Any
     assert found is None or (found.cause, found.may_restart) == (Cause.OPERATOR, False)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(one=SPECS, other=SPECS)
 def test_every_template_that_differs_says_why(one: dict[str, Any], other: dict[str, Any]) -> None:

@@ -97,6 +97,7 @@ def stub(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[WatchedStu
         stub.is_over.set()
 
 
+@pytest.mark.slow
 async def test_a_namespace_that_is_gone_with_its_role_ends_nothing_for_the_others(
     stub: WatchedStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -125,6 +126,7 @@ async def test_a_namespace_that_is_gone_with_its_role_ends_nothing_for_the_other
     assert reconciled == [("here", "orders")]
 
 
+@pytest.mark.slow
 async def test_objects_of_others_are_neither_listed_nor_watched(stub: WatchedStub) -> None:
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
     wanted = {
@@ -146,6 +148,7 @@ async def test_objects_of_others_are_neither_listed_nor_watched(stub: WatchedStu
     assert {asked: stub.selectors[asked] for asked in wanted} == wanted
 
 
+@pytest.mark.slow
 async def test_after_an_error_a_watch_begins_again(stub: WatchedStub, monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens while etcd has no leader."""
     monkeypatch.setattr(limits, "WATCH_RESTART_S", 0.01)

@@ -255,6 +255,7 @@ def test_a_certificate_that_ends_with_its_ca_is_not_made_again_and_again() -> No
     assert not due.leaf
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(
     duration=st.integers(10, 100),

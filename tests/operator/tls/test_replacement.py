@@ -307,6 +307,7 @@ SOURCES = (
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(happenings=HAPPENINGS)
 def test_during_any_replacement_all_accept_each_other_and_the_replacement_ends(happenings: list[Happening]) -> None:

@@ -198,6 +198,7 @@ def fit_voters(members: Iterable[Seen], leader: int) -> set[int]:
     }
 
 
+@pytest.mark.slow
 @given(
     members=st.lists(seen, min_size=1, max_size=9, unique_by=lambda each: each.id),
     leader=st.integers(1, 9),

@@ -393,4 +393,4 @@ class RolesAgainstModel(RuleBasedStateMachine):
 RolesAgainstModel.TestCase.settings = settings(
     max_examples=60, stateful_step_count=25, deadline=None, suppress_health_check=list(HealthCheck)
 )
-TestRolesAgainstModel = RolesAgainstModel.TestCase
+TestRolesAgainstModel = pytest.mark.slow(RolesAgainstModel.TestCase)

@@ -427,4 +427,4 @@ class SessionsAgainstModel(RuleBasedStateMachine):
 SessionsAgainstModel.TestCase.settings = settings(
     max_examples=80, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )
-TestSessionsAgainstModel = SessionsAgainstModel.TestCase
+TestSessionsAgainstModel = pytest.mark.slow(SessionsAgainstModel.TestCase)

@@ -239,5 +239,5 @@ QueuesAgainstModel.TestCase.settings = settings(
     max_examples=70, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
 )
 OldQueuesAgainstModel.TestCase.settings = settings(QueuesAgainstModel.TestCase.settings, max_examples=30)
-TestQueuesAgainstModel = QueuesAgainstModel.TestCase
+TestQueuesAgainstModel = pytest.mark.slow(QueuesAgainstModel.TestCase)
 TestOldQueuesAgainstModel = pytest.mark.slow(OldQueuesAgainstModel.TestCase)

@@ -62,6 +62,7 @@ def runs_of(numbers: list[int]) -> list[tuple[int, int]]:
     return runs
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(MESSAGES, st.booleans(), st.data())
 def test_needed_messages_keep_their_numbers_and_bodies(
@@ -145,6 +146,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     }
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
