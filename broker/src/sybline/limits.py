@@ -183,6 +183,13 @@ FAILED_LOGIN_BACKOFF_S_MAX: Final = 60.0  # The longest login backoff.
 FAILED_LOGIN_TABLE_MAX: Final = 10_000  # The most entries in the table of failed logins.
 WRONG_PASSWORDS_KNOWN_MAX: Final = 8  # The most digests of wrong passwords that are kept per user and address.
 
+# --- AMQP ---
+AMQP_PORT_DEFAULT: Final = 5672  # The default port of the AMQP listener.
+AMQPS_PORT_DEFAULT: Final = 5671  # Its default port with TLS.
+AMQP_CONNECTIONS_DEFAULT: Final = 10_000  # The default of `amqp.max_connections`.
+AMQP_CONNECTIONS_MAX: Final = 50_000  # The largest value of `amqp.max_connections`.
+AMQP_OPEN_FILES_RATIO: Final = 0.4  # AMQP uses at most this fraction of the open files that are left for clients.
+
 # --- Replication and storage ---
 # A member with less than 1 GiB of memory has smaller buffers than these; see `util/memory_budget.py`.
 PENDING_PROPOSAL_BYTES_MAX: Final = 64 * MIB  # The most bytes of pending proposals on a member (Z-1).

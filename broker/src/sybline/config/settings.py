@@ -81,6 +81,9 @@ class ListenSection(Section):
     rest_port: values.OptionalPort = Field(
         default=None, description="Dedicated port for REST. By default there is none."
     )
+    amqp_port: values.OptionalPort = Field(
+        default=None, description="Port for AMQP clients, with `amqp.enabled`. Defaults to 5672, or 5671 with TLS."
+    )
     peer_port: values.Port = Field(default=1111, description="Port for traffic between members.")
 
 
@@ -311,6 +314,16 @@ class RestSection(Section):
     )
 
 
+class AmqpSection(Section):
+    """The AMQP 0-9-1 listener."""
+
+    enabled: values.Flag = Field(default=False, description="Serve RabbitMQ clients on `listen.amqp_port`.")
+    virtual_host: values.VirtualHost = Field(default="/", description="Name of the only virtual host.")
+    max_connections: values.AmqpConnections = Field(
+        default=limits.AMQP_CONNECTIONS_DEFAULT, description="Maximum open AMQP connections of this member."
+    )
+
+
 class GrpcSection(Section):
     """The gRPC listener."""
 
@@ -364,8 +377,16 @@ class Settings(Section):
     tls: TlsSection = TlsSection()
     metrics: MetricsSection = MetricsSection()
     rest: RestSection = RestSection()
+    amqp: AmqpSection = AmqpSection()
     grpc: GrpcSection = GrpcSection()
     log: LogSection = LogSection()
+
+    @property
+    def amqp_port(self) -> int | None:
+        """Return the port of the AMQP listener, or None if it is off."""
+        if not self.amqp.enabled:
+            return None
+        return self.listen.amqp_port or (limits.AMQPS_PORT_DEFAULT if self.tls.enabled else limits.AMQP_PORT_DEFAULT)
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,14 +47,20 @@ def _check_ports(settings: Settings, name_of: Names) -> Iterator[Problem]:
         "listen.grpc_port": listen.grpc_port,
         "listen.http_port": listen.http_port,
         "listen.rest_port": listen.rest_port,
+        "listen.amqp_port": settings.amqp_port,
         "listen.peer_port": listen.peer_port,
     }
     for one, other in combinations(ports, 2):
-        if ports[one] == ports[other]:
+        if ports[one] is not None and ports[one] == ports[other]:
             yield Problem(
                 f"{name_of(one)}, {name_of(other)}: both are {ports[one]}; allowed: a different port for each",
                 frozenset({one, other}),
             )
+    if listen.amqp_port is not None and not settings.amqp.enabled:
+        yield Problem(
+            f"{name_of('listen.amqp_port')}: has no effect without amqp.enabled; set that to true, or remove the port",
+            frozenset({"listen.amqp_port", "amqp.enabled"}),
+        )
 
 
 def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:

@@ -169,6 +169,12 @@ OptionalPort: TypeAlias = Annotated[
 RestConnections: TypeAlias = Annotated[
     int, Field(ge=1, le=limits.REST_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.REST_CONNECTIONS_MAX}")
 ]
+AmqpConnections: TypeAlias = Annotated[
+    int, Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.AMQP_CONNECTIONS_MAX}")
+]
+VirtualHost: TypeAlias = Annotated[
+    str, StringConstraints(pattern=r"^[!-~]{1,255}$"), Allowed("1 to 255 printable ASCII characters without spaces")
+]
 Origins: TypeAlias = Annotated[
     str, AfterValidator(_check_origins), Allowed("*, or origins such as https://host:port, separated by commas")
 ]
