@@ -12,6 +12,7 @@ import ssl
 import subprocess
 import time
 import urllib.error
+import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -63,6 +64,7 @@ class Member:
     http_port: int
     peer_port: int
     environment: dict[str, str]
+    amqp_port: int | None = None
     program: Path = field(default_factory=lambda: SYBLINE)  # another release, from the next start on
     process: subprocess.Popen[bytes] | Forked | None = None
     log_file: IO[bytes] | None = None
@@ -183,15 +185,23 @@ class Cluster:
     """Several members that know each other. Close it, or use it as a context."""
 
     def __init__(
-        self, directory: Path, *, members: int = 3, settings: dict[str, str] | None = None, trust: Trust | None = None
+        self,
+        directory: Path,
+        *,
+        members: int = 3,
+        settings: dict[str, str] | None = None,
+        trust: Trust | None = None,
+        amqp: bool = False,
     ) -> None:
         """`settings`: environment names and values for all members, over the defaults here.
 
         `trust`: what asking the members needs, when the settings turn TLS on.
+        `amqp`: whether each member serves AMQP, on a free port.
         """
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self._settings = settings or {}
+        self._amqp = amqp
         self.trust = trust
         peer_ports = {member: free_port() for member in range(1, members + 1)}
         self.network: PeerNetwork | None = None
@@ -212,6 +222,13 @@ class Cluster:
     def addresses(self) -> list[str]:
         """Return the client addresses of all members, in order of their ids."""
         return [member.address for member in self.members.values()]
+
+    def amqp_url(self, member: int | Member, *, user: str = ADMIN, password: str = ADMIN_PASSWORD) -> str:
+        """Return the URL of a member's AMQP listener, with a login. It has no path, so the virtual host is `/`."""
+        each = self.members[member] if isinstance(member, int) else member
+        assert each.amqp_port is not None, "this cluster was made without amqp=True"
+        login = ":".join(urllib.parse.quote(part, safe="") for part in (user, password))
+        return f"{'amqp' if self.trust is None else 'amqps'}://{login}@127.0.0.1:{each.amqp_port}"
 
     def start(self) -> None:
         """Start every member that does not run; nothing is waited for."""
@@ -336,6 +353,8 @@ class Cluster:
 
     def _build_member(self, member: int, peer_port: int) -> Member:
         grpc_port, http_port = free_port(), free_port()
+        amqp_port = free_port() if self._amqp else None
+        amqp = {"SYBLINE_AMQP__ENABLED": "true", "SYBLINE_LISTEN__AMQP_PORT": str(amqp_port)} if self._amqp else {}
         environment = {
             "LISTEN_HOST": "127.0.0.1",
             "SERVER_PORT": str(grpc_port),
@@ -349,6 +368,7 @@ class Cluster:
             "SYBLINE_ADMIN_USER": ADMIN,
             "SYBLINE_ADMIN_PASSWORD": ADMIN_PASSWORD,
             "SYBLINE_GRPC__DRAIN_S": DRAIN_S,
+            **amqp,
             **self._settings,
         }
         return Member(
@@ -358,6 +378,7 @@ class Cluster:
             http_port=http_port,
             peer_port=peer_port,
             environment=environment,
+            amqp_port=amqp_port,
         )
 
     def _connect(self) -> None:
