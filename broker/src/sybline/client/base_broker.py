@@ -233,6 +233,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
                 dead-letter queue. 0 means no limit.
             overflow (str): What a full queue does: `reject` the publish (the default), `skip` this queue only, or
                 `drop_oldest`. Exclusive and auto-delete queues skip by default, and cannot reject.
+            limits_exclude_unacked (bool): Do not count unacked messages toward `max_messages` and `max_bytes`.
             message_ttl_ms (int): Time from when a message is first ready until it expires.
             max_priority (int): The highest priority level, at most 31. It cannot change later.
             retry_delay_ms (int): Backoff after the first failed attempt. A nack's own delay overrides it.

@@ -68,6 +68,13 @@ class QueueOptions:
             "messages; exclusive and auto-delete queues skip by default, and cannot reject",
         )
     )
+    limits_exclude_unacked: bool | None = _option(
+        Flag(
+            applies_to_dead_letters=True,
+            label="Limits exclude unacked",
+            description="do not count unacked messages toward the limits on messages and bytes",
+        )
+    )
     message_ttl_ms: int | None = _option(
         Duration(
             minimum=limits.TTL_MS_MIN,
@@ -278,6 +285,7 @@ class QueueKeywords(TypedDict, total=False):
     max_bytes: int | None
     max_attempts: int | None
     overflow: Overflow | None
+    limits_exclude_unacked: bool | None
     message_ttl_ms: int | None
     max_priority: int | None
     retry_delay_ms: int | None

@@ -23,6 +23,7 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     exclusive: bool = False
     auto_delete: bool = False
     expires_ms: int = 0
+    limits_exclude_unacked: bool = False
 
     @property
     def routes_dead_letters(self) -> bool:
