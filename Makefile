@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -125,6 +125,11 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
+
+test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1
+	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
+	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites
+	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) $(ONLY)
 
 # One worker more than there are cores, because these tests wait for processes. `test` does the same with quick tests.
 integration: sync  ## tests with real processes on loopback

@@ -10,18 +10,18 @@ import shutil
 import socket
 import subprocess
 import sys
-import tarfile
 import tempfile
 from importlib.metadata import version
 from pathlib import Path
 from urllib.parse import quote
 
+from tests.support import sdists
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.redis_server import RedisServer
 
 BUILD = ROOT / "build/celery-suites"
 BIN = BUILD / "venv/bin"
-DOWNLOAD_S, RUN_S = 300, 3_600
+RUN_S = 3_600
 PIDBOX_RESET = "test_pidbox_reset_after_repeated_control_errors"
 # Arguments of pytest by name. Each run has a process, a member and a Redis of its own, because some tests leave flags
 # behind that fail others. Files are listed, so that a new version cannot bring tests that connect to other hosts.
@@ -41,14 +41,7 @@ CELERY_RUNS = {
 
 def unpack(package: str) -> Path:
     """Return the directory with the sources of a package, after downloading them if they are missing."""
-    sources = BUILD / f"{package}-{version(package)}"
-    if not sources.exists():
-        pip = (sys.executable, "-m", "pip", "download", "-q", "--disable-pip-version-check", "--no-deps")
-        wanted = ("--no-binary", ":all:", "--no-build-isolation", f"{package}=={version(package)}")
-        subprocess.run([*pip, "-d", BUILD, *wanted], check=True, timeout=DOWNLOAD_S)
-        with tarfile.open(f"{sources}.tar.gz") as archive:
-            archive.extractall(BUILD, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
-    return sources
+    return sdists.unpack(package, version(package), BUILD)
 
 
 def passes(sources: Path, *arguments: str) -> bool:

@@ -10,26 +10,15 @@ from aio_pika.abc import AbstractChannel, AbstractQueue
 from aio_pika.exceptions import AMQPError
 from pamqp.common import FieldTable
 
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Processes, Program, listens
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Program
 from tests.bench.peers.installing import RABBITMQ
+from tests.bench.peers.rabbitmq_nodes import RabbitMQNodes
 from tests.bench.peers.table import Kind
-from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 START_S = 120.0
 CALL_S = 10.0
 UNCONFIRMED_MAX = 4_000  # as many as nats-py allows
-CONFIGURATION = """
-listeners.tcp.1 = 127.0.0.1:{port}
-log.file = false
-log.console = true
-log.console.level = warning
-cluster_formation.peer_discovery_backend = classic_config
-cluster_formation.classic_config.nodes.1 = m1@localhost
-cluster_formation.classic_config.nodes.2 = m2@localhost
-cluster_formation.classic_config.nodes.3 = m3@localhost
-cluster_formation.target_cluster_size_hint = 3
-"""
 
 
 class RabbitMQ:
@@ -41,49 +30,18 @@ class RabbitMQ:
     user = password = "guest"
 
     def __init__(self, installed: Path) -> None:
-        self._bin = installed / "bin"
-        self._processes = Processes()
-        self._ports: list[int] = []
+        self._nodes = RabbitMQNodes(installed, MEMBERS)
 
     async def start(self, directory: Path) -> None:
-        cookie = directory / ".erlang.cookie"
-        cookie.write_text("bench")
-        cookie.chmod(0o400)
-        names_port = free_port()  # of epmd, which tells the nodes each other's ports
-        environment = {
-            "PATH": f"{self._bin}:/usr/bin:/bin",
-            "HOME": str(directory),
-            "ERL_EPMD_ADDRESS": "127.0.0.1",
-            "ERL_EPMD_PORT": str(names_port),
-        }
-        self._processes.start([self._bin / "epmd"], directory / "epmd.log", environment)
-        for number in range(1, MEMBERS + 1):
-            self._start_node(f"m{number}", directory, environment)
+        self._nodes.start_all(directory)
         await wait_until(self._serves, what="RabbitMQ serves", deadline_s=START_S, poll_s=0.5)
-
-    def _start_node(self, name: str, directory: Path, environment: dict[str, str]) -> None:
-        port = free_port()
-        self._ports.append(port)
-        (directory / f"{name}.conf").write_text(CONFIGURATION.format(port=port))
-        settings = {
-            "RABBITMQ_NODENAME": f"{name}@localhost",
-            "RABBITMQ_CONFIG_FILE": str(directory / f"{name}.conf"),
-            "RABBITMQ_ENABLED_PLUGINS_FILE": str(directory / "plugins"),
-            "RABBITMQ_MNESIA_BASE": str(directory / "data"),
-            "RABBITMQ_LOG_BASE": str(directory / "logs"),
-            "RABBITMQ_DIST_PORT": str(free_port()),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1} -start_epmd false",
-            "RUNNING_UNDER_SYSTEMD": "true",  # no shell stays between this process and the node
-        }
-        self._processes.start([self._bin / "rabbitmq-server"], directory / f"{name}.log", {**environment, **settings})
 
     async def _serves(self) -> bool:
         """Return whether all nodes take clients and know each other."""
-        self._processes.check()
-        if not all(map(listens, self._ports)):
+        if not self._nodes.all_listen():
             return False
         try:
-            for port in self._ports:
+            for port in self._nodes.ports:
                 async with await aio_pika.connect(_url(port), timeout=CALL_S):
                     pass
             await self.create_queue("probe")
@@ -93,23 +51,23 @@ class RabbitMQ:
         return True
 
     def stop(self) -> None:
-        self._processes.stop()
+        self._nodes.stop()
 
     def pids(self) -> list[int]:
-        return self._processes.pids()
+        return self._nodes.pids()
 
     async def members(self) -> list[Node]:
         nodes = self.pids()[1:]  # epmd was started first
-        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(self._ports, nodes, strict=True)]
+        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(self._nodes.ports, nodes, strict=True)]
 
     async def log_index(self) -> float | None:
         return None
 
     async def celery_url(self) -> str | None:
-        return _url(self._ports[0])
+        return _url(self._nodes.ports[0])
 
     async def address(self, queue: str) -> str:
-        return _url(self._ports[0])  # a queue's leader is on the node where it was declared
+        return _url(self._nodes.ports[0])  # a queue's leader is on the node where it was declared
 
     async def create_queue(self, queue: str) -> None:
         async with self._channel() as channel:
@@ -121,7 +79,7 @@ class RabbitMQ:
 
     @contextlib.asynccontextmanager
     async def _channel(self) -> AsyncIterator[AbstractChannel]:
-        async with await aio_pika.connect(_url(self._ports[0])) as connection, connection.channel() as channel:
+        async with await aio_pika.connect(_url(self._nodes.ports[0])) as connection, connection.channel() as channel:
             yield channel
 
     @contextlib.asynccontextmanager

@@ -1,0 +1,78 @@
+"""Runs test suites of AMQP clients, and real programs, against Sybline or RabbitMQ on loopback: `make test-amqp`.
+
+The clients' suites are fetched into build/amqp-suites. There, outcomes/ has the last outcome of each test, and work/
+the logs of the last run.
+"""
+
+import argparse
+import importlib
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.amqp_suites import go_suite, outcomes, python_suites
+from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
+from tests.amqp_suites.outcomes import FAILED, PASSED, Outcomes, Selection
+
+
+def run_programs(broker: Broker, work_dir: Path, _: Selection) -> Outcomes:
+    programs = importlib.import_module("tests.amqp_suites.programs")
+    return {"programs": PASSED if programs.run(broker, work_dir) else FAILED}
+
+
+SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
+    "py-amqp": python_suites.run_py_amqp,
+    "go": go_suite.run,
+    "kombu": python_suites.run_kombu,
+    "aio-pika": python_suites.run_aio_pika,
+    "programs": run_programs,
+}
+
+
+def run(broker_name: str, suite: str, selection: Selection) -> Outcomes:
+    """Run a suite against a broker of its own, so that it meets nothing that another suite has left behind."""
+    print(f"=== {suite} on {broker_name}", flush=True)
+    work_dir = BUILD / "work" / f"{broker_name}-{suite}"
+    shutil.rmtree(work_dir, ignore_errors=True)
+    work_dir.mkdir(parents=True)
+    with BROKERS[broker_name](work_dir / "broker") as broker:
+        return outcomes.record(broker_name, suite, selection, SUITES[suite](broker, work_dir, selection))
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("only", nargs="*", help=f"some of: {' '.join(SUITES)}")
+    parser.add_argument("--broker", choices=BROKERS, default="sybline")
+    parser.add_argument("-k", default="", metavar="EXPRESSION", help="only the tests that match, as in pytest")
+    parser.add_argument("--failed", action="store_true", help="only the tests whose last run failed on either broker")
+    arguments = parser.parse_intermixed_args()
+    if unknown := set(arguments.only) - set(SUITES):
+        parser.error(f"unknown: {' '.join(sorted(unknown))}; choose from: {' '.join(SUITES)}")
+    return arguments
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the brokers are stopped
+    summary, failed, ran = [], 0, 0
+    for suite in arguments.only or SUITES:
+        selection = Selection(arguments.k, outcomes.last_failures(suite) if arguments.failed else None)
+        if selection.ids is not None and not selection.ids:
+            continue
+        started = time.monotonic()
+        results = run(arguments.broker, suite, selection)
+        summary.append(f"{suite}: {outcomes.counts(results)} in {time.monotonic() - started:.0f} s")
+        summary += [f"  FAILED {test}" for test in outcomes.failures(results)]
+        failed += len(outcomes.failures(results))
+        ran += len(results)
+    print(f"=== {arguments.broker}; each test's outcome is in {BUILD / 'outcomes'}", *summary, sep="\n")
+    if not ran:
+        print("no test was selected")
+    return int(bool(failed or not ran))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,24 @@
+"""The tests of the clients' suites that are known to fail, and why."""
+
+from typing import NamedTuple
+
+
+class KnownFailure(NamedTuple):
+    suite: str
+    test: str  # a part of the test's id
+    reason: str
+    brokers: tuple[str, ...] = ("sybline",)
+
+
+BOTH = ("sybline", "rabbitmq")
+KNOWN_FAILURES = (
+    KnownFailure("aio-pika", "::test_big_message", "22 MB is over Sybline's 4 MiB and RabbitMQ's 16 MiB", BOTH),
+)
+
+
+def reason_for(broker: str, suite: str, test: str) -> str | None:
+    """Return why a test may fail, or None if it must pass."""
+    for known in KNOWN_FAILURES:
+        if broker in known.brokers and suite == known.suite and known.test in test:
+            return known.reason
+    return None

@@ -1,0 +1,70 @@
+"""The processes of a RabbitMQ cluster on loopback, with ports and data of their own."""
+
+from pathlib import Path
+
+from tests.bench.peers.brokers import Processes, listens
+from tests.support.ports import free_port
+
+CONFIGURATION = """
+listeners.tcp.1 = 127.0.0.1:{port}
+log.file = false
+log.console = true
+log.console.level = warning
+cluster_formation.peer_discovery_backend = classic_config
+cluster_formation.target_cluster_size_hint = {size}
+"""
+
+
+class RabbitMQNodes(Processes):
+    """Erlang's name server, which is the first process, and the nodes."""
+
+    def __init__(self, installed: Path, size: int) -> None:
+        super().__init__()
+        self._bin = installed / "bin"
+        self._names = [f"m{number}" for number in range(1, size + 1)]
+        self.ports: list[int] = []
+
+    def start_all(self, directory: Path) -> None:
+        """Start the processes with their data in `directory`; nothing is waited for."""
+        cookie = directory / ".erlang.cookie"
+        cookie.write_text("bench")
+        cookie.chmod(0o400)
+        names_port = free_port()  # of epmd, which tells the nodes each other's ports
+        environment = {
+            "PATH": f"{self._bin}:/usr/bin:/bin",
+            "HOME": str(directory),
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "ERL_EPMD_PORT": str(names_port),
+        }
+        self.start([self._bin / "epmd"], directory / "epmd.log", environment)
+        for name in self._names:
+            self._start_node(name, directory, environment)
+
+    def all_listen(self) -> bool:
+        """Return whether all nodes accept connections.
+
+        Raises:
+            RuntimeError: a process has ended.
+        """
+        self.check()
+        return all(map(listens, self.ports))
+
+    def _start_node(self, name: str, directory: Path, environment: dict[str, str]) -> None:
+        port = free_port()
+        self.ports.append(port)
+        nodes = "".join(
+            f"cluster_formation.classic_config.nodes.{number} = {each}@localhost\n"
+            for number, each in enumerate(self._names, 1)
+        )
+        (directory / f"{name}.conf").write_text(CONFIGURATION.format(port=port, size=len(self._names)) + nodes)
+        settings = {
+            "RABBITMQ_NODENAME": f"{name}@localhost",
+            "RABBITMQ_CONFIG_FILE": str(directory / f"{name}.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(directory / "plugins"),
+            "RABBITMQ_MNESIA_BASE": str(directory / "data"),
+            "RABBITMQ_LOG_BASE": str(directory / "logs"),
+            "RABBITMQ_DIST_PORT": str(free_port()),
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1} -start_epmd false",
+            "RUNNING_UNDER_SYSTEMD": "true",  # no shell stays between this process and the node
+        }
+        self.start([self._bin / "rabbitmq-server"], directory / f"{name}.log", {**environment, **settings})
