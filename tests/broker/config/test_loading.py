@@ -15,6 +15,7 @@ from sybline.config.settings import KEYS, show_setting, value_of
 ENOUGH = {"SYBLINE_MEMBER__BOOTSTRAP": "true", "RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
 WITH_PEERS = {**ENOUGH, "NODES": "1,2", "ADDRESSES": "one:1111,two", "CLUSTER_SECRET": "s"}
 BODY, MEMORY = "SYBLINE_LIMITS__BODY_BYTES_MAX", "SYBLINE_LIMITS__MEMORY_HIGH_MARK_BYTES"
+AMQP, AMQP_PORT = {"SYBLINE_AMQP__ENABLED": "true"}, "SYBLINE_LISTEN__AMQP_PORT"
 ROOT = Path(__file__).resolve().parents[3]
 
 
@@ -37,6 +38,20 @@ def write(tmp_path: Path, text: str) -> Path:
 def test_the_client_port_is_2221_whatever_the_member_id_is() -> None:
     settings = load({**ENOUGH, "RAFT_NODE_ID": "3"}).settings
     assert (settings.member.id, settings.listen.grpc_port) == (3, 2221)
+
+
+@pytest.mark.parametrize(
+    ("changed", "port"),
+    [
+        ({}, None),
+        ({"SERVER_PORT": "5672"}, None),
+        (AMQP, 5672),
+        ({**AMQP, "TLS_ENABLED": "true"}, 5671),
+        ({**AMQP, "TLS_ENABLED": "true", AMQP_PORT: "6672"}, 6672),
+    ],
+)
+def test_amqp_has_a_port_only_on_request_and_its_default_follows_tls(changed: dict[str, str], port: int | None) -> None:
+    assert load({**ENOUGH, **changed}).settings.amqp_port == port
 
 
 def test_the_command_line_wins_over_environment_over_file_over_default(tmp_path: Path) -> None:
@@ -63,6 +78,7 @@ NEEDS = {  # keys that mean nothing alone
     "tls.peer_cert_file": {"tls.peer_key_file": "/peers/tls.key"},
     "tls.peer_key_file": {"tls.peer_cert_file": "/peers/tls.crt"},
     "metrics.require_client_cert": {"tls.enabled": "true"},
+    "listen.amqp_port": {"amqp.enabled": "true"},
 }
 VALUES = {  # as written: as shown again
     "development": ("yes", "true"),
@@ -137,6 +153,10 @@ VALUES = {  # as written: as shown again
     "rest.max_connections": ("50", "50"),
     "listen.rest_port": ("7979", "7979"),
     "rest.origins": ("https://a.test,https://b.test", "https://a.test,https://b.test"),
+    "amqp.enabled": ("on", "true"),
+    "amqp.virtual_host": ("shop/eu", "shop/eu"),
+    "amqp.max_connections": ("50", "50"),
+    "listen.amqp_port": ("6672", "6672"),
     "grpc.reflection": ("no", "false"),
     "grpc.connection_age_s": ("60", "60"),
     "grpc.drain_s": ("120", "120"),
@@ -213,6 +233,11 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({"SYBLINE_RAFT__HEARTBEAT_S": "0.4"}, "SYBLINE_RAFT__HEARTBEAT_S: 0.4 is not allowed; allowed: at most 1/3"),
         ({"PROM_PORT": "2221"}, "listen.grpc_port, PROM_PORT: both are 2221"),
         ({"RAFT_PORT": "7878"}, "listen.http_port, RAFT_PORT: both are 7878"),
+        ({**AMQP, "SERVER_PORT": "5672"}, "SERVER_PORT, listen.amqp_port: both are 5672"),
+        ({AMQP_PORT: "6672"}, f"{AMQP_PORT}: has no effect without amqp.enabled"),
+        ({**AMQP, AMQP_PORT: "0"}, f"{AMQP_PORT}: '0' is not allowed; allowed: a port from 1 to 65535"),
+        ({"SYBLINE_AMQP__VIRTUAL_HOST": "a b"}, "VIRTUAL_HOST: 'a b' is not allowed; allowed: 1 to 255 printable"),
+        ({"SYBLINE_AMQP__MAX_CONNECTIONS": "50001"}, "'50001' is not allowed; allowed: a whole number from 1 to 50000"),
         ({"RAFT_NODE_ID": "2"}, "NODES, ADDRESSES: 2 is not allowed; allowed: ids of the other"),
         ({"ADDRESSES": "one:2221,two"}, "2221 is the client port (SERVER_PORT)"),
         ({"ADDRESSES": "one,one"}, "'one' is not allowed for members 1 and 2"),

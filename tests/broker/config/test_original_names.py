@@ -250,6 +250,10 @@ def test_what_kubernetes_sets_for_a_service_named_sybline_is_no_setting() -> Non
         "SYBLINE_SERVICE_HOST": "10.0.0.1",
         "SYBLINE_SERVICE_PORT": "2221",
         "SYBLINE_SERVICE_PORT_GRPC": "2221",
+        "SYBLINE_SERVICE_PORT_AMQP": "5672",
+        "SYBLINE_PORT_5672_TCP_PORT": "5672",
+        "SYBLINE_AMQP_PORT": "tcp://10.0.0.3:5672",  # of a Service named sybline-amqp
+        "SYBLINE_AMQP_SERVICE_PORT": "5672",
         "SYBLINE_PORT": "tcp://10.0.0.1:2221",
         "SYBLINE_PORT_2221_TCP": "tcp://10.0.0.1:2221",
         "SYBLINE_PORT_2221_TCP_ADDR": "10.0.0.1",
