@@ -45,6 +45,8 @@ _LIMITS: Final = (
     ("Deduplication by idempotency key", "IDEMPOTENCY_WINDOW_MS"),
     ("Stream producers that are remembered", "PRODUCERS_MAX"),
     ("Deduplication for an idle stream producer", "PRODUCER_IDLE_MS"),
+    ("AMQP connections of a member, by default (`amqp.max_connections`)", "AMQP_CONNECTIONS_DEFAULT"),
+    ("AMQP connections of a member, at the highest setting", "AMQP_CONNECTIONS_MAX"),
     ("Users", "USERS_MAX"),
     ("Roles", "ROLES_MAX"),
     ("Roles of a user", "ROLES_PER_USER_MAX"),

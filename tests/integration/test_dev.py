@@ -5,6 +5,7 @@ import http.client
 import json
 import os
 import signal
+import ssl
 import subprocess
 import urllib.request
 from asyncio.subprocess import PIPE
@@ -12,6 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import pika
 import pytest
 
 from sybline.cli.dev.cluster import DevOptions, plan_cluster
@@ -133,13 +135,16 @@ async def test_a_dead_member_is_reported_and_started_again_and_the_others_go_on(
     members = await running.members()
     told = json.loads(running.out)
     assert "Sybline" in await asyncio.to_thread(read_page, told.pop("console"))
+    password = password_file.read_text().strip()
     assert told == {
+        "amqp": f"amqp://sybline:{password}@{members[1]['amqp']}",
         "members": [members[1], members[2], members[3]],
         "admin": {"username": "sybline", "password_file": str(password_file)},
     }
     assert password_file.stat().st_mode & 0o777 == 0o600
-    assert {tuple(member) for member in members.values()} == {("id", "grpc", "http", "rest", "pid")}
-    password = password_file.read_text().strip()
+    assert {tuple(member) for member in members.values()} == {("id", "grpc", "http", "rest", "amqp", "pid")}
+    for member in members.values():
+        await asyncio.to_thread(use_amqp, f"amqp://sybline:{password}@{member['amqp']}")
     os.kill(members[1]["pid"], signal.SIGKILL)
     async with Client(members[2]["grpc"]) as client:
         await client.login(password=password)
@@ -158,6 +163,17 @@ async def test_a_dead_member_is_reported_and_started_again_and_the_others_go_on(
     await wait_gone(int(pid), *(member["pid"] for member in members.values()))
 
 
+def use_amqp(url: str, ca: Path | None = None) -> None:
+    """Log in with a RabbitMQ client, and open a channel."""
+    parameters = pika.URLParameters(url)
+    assert (parameters.ssl_options is None) == (ca is None)
+    if ca is not None:
+        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=ca))
+    parameters.stack_timeout = START_S
+    with pika.BlockingConnection(parameters) as connection:
+        assert connection.channel().is_open
+
+
 async def serves(address: str) -> bool:
     status, _ = await asyncio.to_thread(http_get, f"http://{address}/readyz", None)
     return status == 200
@@ -166,8 +182,13 @@ async def serves(address: str) -> bool:
 async def test_the_commands_and_the_program_it_ends_with_work_as_they_stand(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
-    running = dev("--members=1")
+    port = free_port()
+    settings = {"SYBLINE_ADMIN_PASSWORD": "p@ss/word", "SYBLINE_AMQP__VIRTUAL_HOST": "shop"}
+    running = dev("--members=1", f"--amqp-port={port}", **settings)
     await running.wait(lambda: "asyncio.run(main())" in running.out, "the commands")
+    url = f"amqp://sybline:p%40ss%2Fword@127.0.0.1:{port}/shop"
+    assert f"\nAMQP: {url}\n" in running.out
+    await asyncio.to_thread(use_amqp, url)
     commands, _, program = running.out.partition("in another terminal:\n")[2].partition("\nOr from a program, with ")
     python, _, lines = program.partition(":\n")
     (tmp_path / "program.py").write_text(lines)
@@ -304,6 +325,7 @@ async def test_the_show_loses_nothing_and_the_next_run_finds_its_message_over_tl
     require_show(running.err, found="1 message")
     ca = Path(json.loads(running.out)["ca"])
     assert ca == tmp_path / "data" / "tls" / "ca-cert.pem"
+    await asyncio.to_thread(use_amqp, json.loads(running.out)["amqp"], ca)
     url = f"{members[2]['http']}/livez"
     trust = Trust(ca.read_bytes())
     with urllib.request.urlopen(f"https://{url}", timeout=60, context=trust.http_context) as answer:

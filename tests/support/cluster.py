@@ -12,7 +12,6 @@ import ssl
 import subprocess
 import time
 import urllib.error
-import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -21,6 +20,7 @@ from typing import IO, ClassVar
 
 import grpc
 
+from sybline.addresses import format_amqp_url
 from sybline.v1 import mq_pb2, mq_pb2_grpc
 from tests.support.channels import Trust, open_channel
 from tests.support.partition import PeerNetwork
@@ -227,8 +227,7 @@ class Cluster:
         """Return the URL of a member's AMQP listener, with a login. It has no path, so the virtual host is `/`."""
         each = self.members[member] if isinstance(member, int) else member
         assert each.amqp_port is not None, "this cluster was made without amqp=True"
-        login = ":".join(urllib.parse.quote(part, safe="") for part in (user, password))
-        return f"{'amqp' if self.trust is None else 'amqps'}://{login}@127.0.0.1:{each.amqp_port}"
+        return format_amqp_url(f"127.0.0.1:{each.amqp_port}", user, password, has_tls=self.trust is not None)
 
     def start(self) -> None:
         """Start every member that does not run; nothing is waited for."""

@@ -3,6 +3,7 @@
 import re
 from ipaddress import AddressValueError, IPv6Address
 from typing import Final
+from urllib.parse import quote
 
 from sybline import limits
 from sybline.util.text import trim
@@ -72,6 +73,20 @@ def host_and_port(address: str) -> tuple[str, int]:
 def join_address(host: str, port: int) -> str:
     """Return "host:port". An IPv6 address, which has colons itself, gets brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def default_amqp_port(*, has_tls: bool) -> int:
+    """Return the standard port of AMQP."""
+    return limits.AMQPS_PORT_DEFAULT if has_tls else limits.AMQP_PORT_DEFAULT
+
+
+def format_amqp_url(address: str, user: str, password: str, *, has_tls: bool, virtual_host: str = "/") -> str:
+    """Return the AMQP URL of "host:port", with a login.
+
+    The virtual host "/" is left out, because it is every client's default, and not all clients decode "%2F".
+    """
+    path = "" if virtual_host == "/" else f"/{quote(virtual_host, safe='')}"
+    return f"{'amqps' if has_tls else 'amqp'}://{quote(user, safe='')}:{quote(password, safe='')}@{address}{path}"
 
 
 def find_local_host(listen_host: str) -> str:

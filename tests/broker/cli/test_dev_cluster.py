@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_login
+from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_amqp_ports, warn_of_login
 from sybline.cli.dev.processes import MemberPlan
 from sybline.cli.main import main
 from sybline.config import load_settings
@@ -58,6 +58,46 @@ def test_members_have_rest_ports_only_on_request_and_each_its_own(options: DevOp
     first = options.http_port + 5
     assert rest_ports(options) == [None] * 3
     assert rest_ports(replace(options, rest_port=first)) == [first, first + 1, first + 2]
+
+
+@pytest.fixture
+def standard(options: DevOptions, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Make the ports of this test the default ones, and return the one that stands for 5672."""
+    monkeypatch.setattr("sybline.cli.dev.cluster.CLIENT_PORT", options.grpc_port)
+    monkeypatch.setattr("sybline.limits.AMQP_PORT_DEFAULT", options.grpc_port + 5)
+    monkeypatch.setattr("sybline.limits.AMQPS_PORT_DEFAULT", options.grpc_port + 4)
+    return options.grpc_port + 5
+
+
+def amqp_ports(options: DevOptions) -> tuple[list[int | None], list[str]]:
+    """Return the ports on which the members serve AMQP, and the warnings."""
+    members = plan(options, {"SYBLINE_LISTEN__AMQP_PORT": "7979"})
+    ports = [load_settings(None, member.environment).settings.amqp_port for member in members]
+    assert [member.amqp_address for member in members] == [f"127.0.0.1:{port}" for port in ports]
+    return ports, list(warn_of_amqp_ports(options, members))
+
+
+def test_members_serve_amqp_from_the_standard_port_on_or_from_the_given_one(options: DevOptions, standard: int) -> None:
+    assert amqp_ports(options) == ([standard, standard + 1, standard + 2], [])
+    assert amqp_ports(replace(options, with_tls=True)) == ([standard - 1, standard, standard + 1], [])
+    assert amqp_ports(replace(options, amqp_port=standard + 2)) == ([standard + 2, standard + 3, standard + 4], [])
+
+
+def test_a_standard_amqp_port_in_use_is_replaced_with_a_warning(options: DevOptions, standard: int) -> None:
+    with socket.create_server(("127.0.0.1", standard)):
+        (first, *others), warnings = amqp_ports(options)
+    assert (first != standard, others) == (True, [standard + 1, standard + 2])
+    assert warnings == [f"port {standard} is in use: member 1 serves AMQP at 127.0.0.1:{first}; see --amqp-port"]
+
+
+def test_amqp_leaves_its_standard_ports_to_other_options(options: DevOptions, standard: int) -> None:
+    ports, warnings = amqp_ports(replace(options, http_port=standard - 1, console_port=standard + 2))
+    assert (len({*ports, *range(standard - 1, standard + 3)}), len(warnings)) == (7, 3)
+
+
+def test_a_cluster_on_other_ports_leaves_the_standard_amqp_ports_free(options: DevOptions, standard: int) -> None:
+    ports, warnings = amqp_ports(replace(options, grpc_port=options.grpc_port + 1))
+    assert (len({*ports, *range(standard, standard + 3)}), warnings) == (6, [])
 
 
 def test_secrets_are_made_once_for_their_owner_alone(options: DevOptions) -> None:
@@ -137,8 +177,9 @@ def test_settings_of_the_shell_reach_members_unless_they_are_decided_here(option
     assert first.environment["PATH"] == "/bin"
 
 
-@pytest.mark.parametrize("option", ["grpc", "http", "peer"])
+@pytest.mark.parametrize("option", ["grpc", "http", "peer", "amqp"])
 def test_a_port_in_use_is_named_with_its_option(options: DevOptions, option: str) -> None:
+    options = replace(options, amqp_port=options.grpc_port + 5)
     port = getattr(options, f"{option}_port") + 1
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", port))

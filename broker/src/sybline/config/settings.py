@@ -14,6 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr
 from pydantic.fields import FieldInfo
 
 from sybline import limits
+from sybline.addresses import default_amqp_port
 from sybline.config import values
 
 PREFIX: Final = "SYBLINE_"  # The prefix of every environment variable.
@@ -386,7 +387,7 @@ class Settings(Section):
         """Return the port of the AMQP listener, or None if it is off."""
         if not self.amqp.enabled:
             return None
-        return self.listen.amqp_port or (limits.AMQPS_PORT_DEFAULT if self.tls.enabled else limits.AMQP_PORT_DEFAULT)
+        return self.listen.amqp_port or default_amqp_port(has_tls=self.tls.enabled)
 
 
 @dataclass(frozen=True, slots=True)

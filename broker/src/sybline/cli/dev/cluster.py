@@ -11,11 +11,12 @@ DIR/member-N.log     its output
 import errno
 import json
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from sybline import limits
+from sybline.addresses import CLIENT_PORT, default_amqp_port
 from sybline.auth.first_admin import load_or_create_password_file, read_password_file
 from sybline.cli.dev.processes import MemberPlan
 from sybline.clock import SystemClock
@@ -49,6 +50,7 @@ class DevOptions:
     console_port: int = 0  # if it is in use, any free one
     rest_port: int | None = None
     on_all_interfaces: bool = False
+    amqp_port: int | None = None  # None means the standard port if possible, and otherwise any free one.
 
     @property
     def listen_host(self) -> str:
@@ -62,7 +64,18 @@ class DevOptions:
             "listen.http_port": self.http_port + member - 1,
             "listen.peer_port": self.peer_port + member - 1,
             **({} if self.rest_port is None else {"listen.rest_port": self.rest_port + member - 1}),
+            **({} if self.amqp_port is None else {"listen.amqp_port": self.amqp_port + member - 1}),
         }
+
+    def preferred_amqp_port(self, member: int) -> int | None:
+        """Return the AMQP port that a member gets if it is free, or None if any port will do.
+
+        Only the cluster on the default gRPC port tries the standard ports. Otherwise clusters that start side by side
+        would all find them free.
+        """
+        if self.amqp_port is not None:
+            return self.amqp_port + member - 1
+        return default_amqp_port(has_tls=self.with_tls) + member - 1 if self.grpc_port == CLIENT_PORT else None
 
 
 def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[MemberPlan]:
@@ -73,6 +86,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
     """
     _check_ports(options)
     try:
+        amqp_ports = _choose_amqp_ports(options)
         options.directory.mkdir(parents=True, exist_ok=True)
         is_new = not _metadata_path(options).exists()
         if not is_new:
@@ -87,11 +101,11 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
         raise DevError(f"{options.directory} is not a directory") from error
     except OSError as error:
         raise DevError(f"{error.filename or options.directory}: {error.strerror}") from error
-    return [_plan(options, member, environment) for member in range(1, options.members + 1)]
+    return [_plan(options, member, port, environment) for member, port in amqp_ports.items()]
 
 
-def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> MemberPlan:
-    ports = options.ports(member)
+def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping[str, str]) -> MemberPlan:
+    ports = {**options.ports(member), "listen.amqp_port": amqp_port}
     settings = {
         "development": "true",
         "member.bootstrap": "true",
@@ -107,6 +121,7 @@ def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> M
         "member.data_dir": str(options.directory / f"member-{member}"),
         "listen.host": options.listen_host,
         **{key: str(port) for key, port in ports.items()},
+        "amqp.enabled": "true",
         "peer.secret_file": str(_secret_path(options)),
         "admin.username": ADMIN,
         "admin.password_file": str(_password_path(options)),
@@ -119,6 +134,7 @@ def _plan(options: DevOptions, member: int, environment: Mapping[str, str]) -> M
         grpc_address=f"{HOST}:{ports['listen.grpc_port']}",
         http_address=f"{HOST}:{ports['listen.http_port']}",
         rest_address=f"{HOST}:{ports.get('listen.rest_port', ports['listen.http_port'])}",
+        amqp_address=f"{HOST}:{amqp_port}",
         log_path=options.directory / f"member-{member}.log",
         ca_path=_tls_path(options) / "ca-cert.pem" if options.with_tls else None,
         environment={
@@ -234,6 +250,39 @@ def _check_member_count(options: DevOptions) -> None:
             f"{path.parent} has the data of {found} members, not {members}: "
             f"use --members {found}, or another --data-dir"
         )
+
+
+def warn_of_amqp_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
+    """Yield a warning for each member that did not get its standard AMQP port."""
+    for plan in plans:
+        preferred = options.preferred_amqp_port(plan.id)
+        if preferred is not None and plan.amqp_address != f"{HOST}:{preferred}":
+            yield f"port {preferred} is in use: member {plan.id} serves AMQP at {plan.amqp_address}; see --amqp-port"
+
+
+def _choose_amqp_ports(options: DevOptions) -> dict[int, int]:
+    """Return the AMQP port of each member. A port that nobody asked for must not prevent the start."""
+    members = range(1, options.members + 1)
+    if options.amqp_port is not None:
+        return {member: options.ports(member)["listen.amqp_port"] for member in members}
+    reserved = {options.console_port, *(port for member in members for port in options.ports(member).values())}
+    chosen: dict[int, int] = {}
+    for member in members:
+        port = options.preferred_amqp_port(member)
+        # macOS lets a socket bind loopback while another listens on all addresses, and would divert RabbitMQ's clients.
+        if port is None or port in reserved or _why_not_free(HOST, port) or _why_not_free(ALL_INTERFACES, port):
+            port = _find_free_port(options.listen_host, reserved)
+        chosen[member] = port
+        reserved.add(port)
+    return chosen
+
+
+def _find_free_port(host: str, reserved: set[int]) -> int:
+    """Return a free port that is not reserved. Probes stay bound until then, so that no port is offered twice."""
+    with socket.socket() as probe:
+        probe.bind((host, 0))
+        port: int = probe.getsockname()[1]
+        return _find_free_port(host, reserved) if port in reserved else port
 
 
 def _check_ports(options: DevOptions) -> None:

@@ -15,7 +15,7 @@ examples:
   sybline dev                                      three members; data in ./dev_data
   sybline dev --demo                               run a failover demo first
   sybline dev --tls                                with certificates from its own CA, in DIR/tls
-  sybline dev --members 1 --grpc-port 3221
+  sybline dev --members 1 --grpc-port 3221 --amqp-port 6672
   sybline dev --all-interfaces                     in a container, whose ports are published
   sybline dev --output json --password-file pw     for scripts: one line on standard output
 
@@ -55,6 +55,13 @@ def add_to(commands: Any) -> None:
         type=whole_number(1, limits.PORT_MAX),
         metavar="P",
         help="dedicated REST port of member 1 (default: none; the HTTP port always serves REST)",
+    )
+    parser.add_argument(
+        "--amqp-port",
+        type=whole_number(1, limits.PORT_MAX),
+        metavar="P",
+        help=f"AMQP port of member 1; the others use the following ports (default: {limits.AMQP_PORT_DEFAULT}, or "
+        f"{limits.AMQPS_PORT_DEFAULT} with --tls; a free port if that is in use, or with another --grpc-port)",
     )
     parser.add_argument(
         "--console-port",
@@ -98,6 +105,7 @@ def run(arguments: argparse.Namespace) -> int:
         with_tls=arguments.tls,
         console_port=arguments.console_port,
         rest_port=arguments.rest_port,
+        amqp_port=arguments.amqp_port,
         on_all_interfaces=arguments.all_interfaces,
     )
     return run_cluster(options, as_json=arguments.output == "json", restart=arguments.restart, with_demo=arguments.demo)

@@ -42,6 +42,7 @@ class MemberPlan:
     grpc_address: str
     http_address: str
     rest_address: str
+    amqp_address: str
     log_path: Path
     environment: Mapping[str, str]
     ca_path: Path | None = None  # of the CA to trust; None without TLS

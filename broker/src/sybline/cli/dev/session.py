@@ -12,11 +12,22 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sybline.cli.dev.cluster import ADMIN, ALL_INTERFACES, DevError, DevOptions, plan_cluster, warn_of_login
+from sybline.addresses import format_amqp_url
+from sybline.auth.first_admin import read_password_file
+from sybline.cli.dev.cluster import (
+    ADMIN,
+    ALL_INTERFACES,
+    DevError,
+    DevOptions,
+    plan_cluster,
+    warn_of_amqp_ports,
+    warn_of_login,
+)
 from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
 from sybline.cli.dev.processes import Fleet, MemberEnded
 from sybline.cli.runner import INTERRUPTED_STATUS
 from sybline.client.access import Access, load_certificates
+from sybline.config import load_settings
 from sybline.console.serving import serve
 
 
@@ -28,7 +39,7 @@ def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo:
         for line in str(error).splitlines():
             _print_error(line)
         return 1
-    for warning in warn_of_login(options, os.environ):
+    for warning in (*warn_of_login(options, os.environ), *warn_of_amqp_ports(options, plans)):
         _print_error(warning)
     fleet = Fleet(plans, report=_print_error)
     session = _Run(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
@@ -66,6 +77,7 @@ class _Run:
         self._password_file = options.password_file
         self._console_host = options.listen_host if options.on_all_interfaces else _HOST
         self._console_port = options.console_port
+        self._has_any_amqp_port = options.preferred_amqp_port(1) is None
         self._as_json = as_json
         self._restart = restart
         self._with_demo = with_demo
@@ -107,6 +119,7 @@ class _Run:
             self._fleet.restarts = self._restart
             if self._with_demo:
                 await self._show()
+            amqp = self._amqp_url()
         except (MemberEnded, TimeoutError, DemoFailed) as error:
             _print_error(str(error))
             return 1
@@ -115,7 +128,7 @@ class _Run:
             return 1
         addresses = [member.plan.grpc_address for member in self._fleet.members.values()]
         async with serving_console(addresses, self._ca_path(), self._console_host, self._console_port) as console:
-            print(self._as_json_line(console) if self._as_json else self._as_text(console), flush=True)
+            print(self._as_json_line(console, amqp) if self._as_json else self._as_text(console, amqp), flush=True)
             await self._fleet.wait_none_left()
         _print_error("no member is left")
         return 1
@@ -131,25 +144,39 @@ class _Run:
     def _say(self, line: str) -> None:
         print(line, file=sys.stderr if self._as_json else sys.stdout, flush=True)
 
-    def _as_json_line(self, console: str) -> str:
+    def _amqp_url(self) -> str:
+        """Return the first member's AMQP URL, with the administrator's login."""
+        first = next(iter(self._fleet.members.values())).plan
+        settings = load_settings(None, first.environment).settings  # The user may have set the virtual host.
+        return format_amqp_url(
+            first.amqp_address,
+            ADMIN,
+            read_password_file(self._password_file),
+            has_tls=settings.tls.enabled,
+            virtual_host=settings.amqp.virtual_host,
+        )
+
+    def _as_json_line(self, console: str, amqp: str) -> str:
         members = [
             {
                 "id": member.plan.id,
                 "grpc": member.plan.grpc_address,
                 "http": member.plan.http_address,
                 "rest": member.plan.rest_address,
+                "amqp": member.plan.amqp_address,
                 "pid": member.pid,
             }
             for member in self._fleet.members.values()
         ]
         admin = {"username": ADMIN, "password_file": str(self._password_file)}
         ca = self._ca_path()
-        return json.dumps({"members": members, "admin": admin, "console": console, **({"ca": str(ca)} if ca else {})})
+        trust = {"ca": str(ca)} if ca else {}
+        return json.dumps({"members": members, "admin": admin, "console": console, "amqp": amqp, **trust})
 
     def _ca_path(self) -> Path | None:
         return next(iter(self._fleet.members.values())).plan.ca_path
 
-    def _as_text(self, console: str) -> str:
+    def _as_text(self, console: str, amqp: str) -> str:
         """Return the addresses of the members, and commands that work in any directory."""
         members = self._fleet.members
         first = next(iter(members.values())).plan
@@ -165,6 +192,7 @@ class _Run:
                     for number, member in members.items()
                 ),
                 f"REST: {first.rest_url}",
+                f"AMQP: {amqp}{' (on a free port; --amqp-port sets it)' if self._has_any_amqp_port else ''}",
                 f"Console: {console}, user {ADMIN}, password in {self._password_file}",
                 f"Logs: {first.log_path.with_name('member-*.log')}",
                 "",
