@@ -16,6 +16,7 @@ x-member: &member
 x-settings: &settings
   SYBLINE_DEVELOPMENT: "true"  # members need no shared secret
   SYBLINE_MEMBER__BOOTSTRAP: "true"
+  SYBLINE_AMQP__ENABLED: "true"
   SYBLINE_ADMIN__PASSWORD: ${SYB_PASSWORD:-development}
 
 services:
@@ -27,7 +28,7 @@ services:
       SYBLINE_MEMBER__NAME: member-1
       SYBLINE_MEMBER__ADDRESS: member-1:1111
       SYBLINE_MEMBER__PEERS: 2=member-2,3=member-3
-    ports: ["127.0.0.1:2221:2221", "127.0.0.1:7878:7878"]  # gRPC; REST, health and metrics
+    ports: ["127.0.0.1:2221:2221", "127.0.0.1:5672:5672", "127.0.0.1:7878:7878"]  # gRPC; AMQP; REST, health and metrics
     volumes: ["member-1:/data"]
   member-2:
     <<: *member
@@ -37,7 +38,7 @@ services:
       SYBLINE_MEMBER__NAME: member-2
       SYBLINE_MEMBER__ADDRESS: member-2:1111
       SYBLINE_MEMBER__PEERS: 1=member-1,3=member-3
-    ports: ["127.0.0.1:2222:2221", "127.0.0.1:7879:7878"]
+    ports: ["127.0.0.1:2222:2221", "127.0.0.1:5673:5672", "127.0.0.1:7879:7878"]
     volumes: ["member-2:/data"]
   member-3:
     <<: *member
@@ -47,7 +48,7 @@ services:
       SYBLINE_MEMBER__NAME: member-3
       SYBLINE_MEMBER__ADDRESS: member-3:1111
       SYBLINE_MEMBER__PEERS: 1=member-1,2=member-2
-    ports: ["127.0.0.1:2223:2221", "127.0.0.1:7880:7878"]
+    ports: ["127.0.0.1:2223:2221", "127.0.0.1:5674:5672", "127.0.0.1:7880:7878"]
     volumes: ["member-3:/data"]
   console:
     image: *image

@@ -32,7 +32,7 @@ USER 10001:10001
 # Only a default: any directory that the user names, in a file or by whichever variable, overrides it.
 ENV SYBLINE_DEFAULT__MEMBER__DATA_DIR=/data PYTHONUNBUFFERED=1 PATH=/opt/sybline/bin:$PATH
 VOLUME /data
-EXPOSE 2221 7878 7879 1111
+EXPOSE 2221 5671 5672 7878 7879 1111
 # Liveness only: a member without a quorum is alive and must not be restarted for it.
 # It reads the environment as `serve` does; a configuration file is found by SYBLINE_CONFIG.
 HEALTHCHECK --interval=30s --timeout=5s --start-period=30s --retries=3 \

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import pika
 import pytest
 
 import sybline
@@ -47,6 +48,13 @@ async def consume(broker: sybline.Broker, count: int) -> list[bytes]:
     return bodies
 
 
+def publish_by_amqp(port: int, body: bytes) -> None:
+    with pika.BlockingConnection(pika.URLParameters(f"amqp://sybline:{PASSWORD}@localhost:{port}")) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.basic_publish("", "orders", body, mandatory=True)
+
+
 @pytest.fixture
 def name() -> str:
     return f"sybline-test-{secrets.token_hex(3)}"
@@ -81,7 +89,7 @@ async def test_compose_survives_a_killed_member_and_new_containers(compose: tupl
     log_in_to_console(ports[8080], PASSWORD)
     async with sybline.connect(*addresses, password=PASSWORD) as broker:
         await broker.create_queue("orders")
-        await broker.publish("orders", b"before")
+        await asyncio.to_thread(publish_by_amqp, ports[5672], b"before")
         await asyncio.to_thread(command, "kill", "member-1")
         await broker.publish("orders", b"without member 1")
     command("down")
@@ -98,7 +106,7 @@ async def test_a_single_container_serves_and_becomes_healthy(command: str, name:
     try:
         async with sybline.connect(f"localhost:{ports[2221]}", password=PASSWORD, timeout=START_S) as broker:
             await broker.create_queue("orders")
-            await broker.publish("orders", b"hello")
+            await asyncio.to_thread(publish_by_amqp, ports[5672], b"hello")
             assert await consume(broker, 1) == [b"hello"]
         health = ("docker", "inspect", "--format={{.State.Health.Status}}", name)
         await wait_for(lambda: run(*health, quiet=True) == "healthy\n", what="the health check", deadline_s=START_S)
