@@ -415,6 +415,28 @@ spec:
                       maxProperties: 64
                       additionalProperties: {type: string}
                       x-kubernetes-validations: *own
+                amqp:
+                  description: >-
+                    The AMQP 0-9-1 listener, for RabbitMQ clients. It needs Sybline 0.3.0 or newer. A change triggers a
+                    rolling restart.
+                  type: object
+                  properties:
+                    enabled:
+                      description: >-
+                        Serves AMQP on port 5671, or on 5672 if TLS is disabled. Adds the port to the Services and the
+                        NetworkPolicy, and SYB_AMQP_URL to the Secret of each SyblineUser.
+                      type: boolean
+                      default: false
+                    virtualHost:
+                      description: Name of the only virtual host.
+                      type: string
+                      pattern: '^[!-~]{1,255}$'
+                      default: /
+                    maxConnections:
+                      description: Maximum open AMQP connections of each member. Defaults to 10000.
+                      type: integer
+                      minimum: 1
+                      maximum: 50000
                 scheduling:
                   description: Scheduling constraints of the members, as in a pod spec.
                   type: object
@@ -778,8 +800,8 @@ spec:
                       default: true
                     clients: &peers
                       description: >-
-                        NetworkPolicy peers that may reach the gRPC and REST ports. If absent, all are allowed; an empty
-                        list allows none.
+                        NetworkPolicy peers that may reach the gRPC, REST and AMQP ports. If absent, all are allowed; an
+                        empty list allows none.
                       type: array
                       maxItems: 32
                       items:
@@ -983,6 +1005,7 @@ spec:
                   type: object
                   properties:
                     clients: {type: string, description: Host and port for clients inside Kubernetes.}
+                    amqp: {type: string, description: "Host and port for AMQP clients inside Kubernetes, with spec.amqp.enabled."}
                     outside: {type: string, description: "Host and port for clients outside Kubernetes, if the Service has the type LoadBalancer or NodePort."}
                 secrets:
                   description: The names of the Secrets and of the ConfigMap with the CAs that clients trust.
@@ -1521,8 +1544,8 @@ spec:
                       message: the role ROOT cannot be assigned by a resource
                 secretName:
                   description: >-
-                    The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA.
-                    Defaults to the resource's name.
+                    The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA,
+                    and SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults to the resource's name.
                   type: string
                   maxLength: 253
                   pattern: &secret ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$

@@ -71,15 +71,15 @@ class Life:
         }
 
     # --- clients ---
-    def node_port(self) -> int:
-        """Return the node port of the members' Service."""
+    def node_port(self, name: str = CLIENT_PORT) -> int:
+        """Return a node port of the members' Service."""
         ports = self.kube.get("service", self.name)["spec"]["ports"]
-        [port] = [port["nodePort"] for port in ports if port["name"] == CLIENT_PORT]
+        [port] = [port["nodePort"] for port in ports if port["name"] == name]
         return int(port)
 
-    def addresses(self) -> list[str]:
+    def addresses(self, port_name: str = CLIENT_PORT) -> list[str]:
         """Return the addresses of the members' Service outside Kubernetes: a port of every node."""
-        port, nodes = self.node_port(), list(self.kube.list("node"))
+        port, nodes = self.node_port(port_name), list(self.kube.list("node"))
         return mapped_addresses(nodes, port) or [
             f"{address['address']}:{port}"
             for node in nodes

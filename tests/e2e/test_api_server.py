@@ -32,6 +32,7 @@ def reconcile_once(api: KubernetesApi, names: Names, *, now: str = NOW) -> float
         ({"replicas": 2}, "even number of members"),
         ({"replicas": 0}, "greater than or equal to 1"),
         ({"service": {"type": "ExternalName"}}, "Unsupported value"),
+        ({"amqp": {"virtualHost": "a b"}}, "should match"),
         ({"storage": {"size": "10GB"}}, "a size is a quantity such as 10Gi"),
         ({"tls": {"extraNames": ["münchen.example"]}}, "should match"),
         ({"tls": {"extraNames": ["mq.example:2221"]}}, "should match"),

@@ -30,6 +30,7 @@ HTTP_PORT: Final = 7878
 PEER_PORT: Final = 1111
 REST_PORT: Final = 7879  # The Services' port; see `manifests.rest` for a member's.
 PORTS: Final = {"grpc": CLIENT_PORT, "http": HTTP_PORT, "peer": PEER_PORT}  # A member's ports, by name.
+AMQP_PORT_NAME: Final = "amqp"  # Only with `spec.amqp`, in pods and Services.
 
 
 @dataclass(frozen=True, slots=True)

@@ -390,12 +390,12 @@ class _Reconcile:
             if error := refusal(partial(self._api.create, body)):
                 yield str(error)
 
-    def _settings_file(self, seen: Observed) -> str:
-        """Return the configuration file. A key that needs a restart changes only when the restart begins."""
+    def _config_map(self, seen: Observed) -> Json:
+        """Return the configuration files. A key that needs a restart changes only when the restart begins."""
         applied = None if seen.workload is None else read_made_of(seen.workload.made_of)
-        return configuration.settings_file(
-            self._wanted, starting_with=None if applied is None else applied.settings, present=seen.settings_file
-        )
+        starting_with = None if applied is None else applied.settings
+        file = configuration.settings_file(self._wanted, starting_with=starting_with, present=seen.settings_file)
+        return configuration.config_map(self._wanted, file, starting_with=starting_with)
 
     def _apply_children(self, seen: Observed, missing: list[str]) -> list[Condition]:
         """Apply the objects whose change restarts no member, and return conditions about them.
@@ -420,7 +420,7 @@ class _Reconcile:
                 disruption.service_account(wanted),
                 network.peer_service(wanted),
                 network.client_service(wanted, is_open=may_take_clients(wanted.spec.replicas, seen)),
-                configuration.config_map(wanted, self._settings_file(seen)),
+                self._config_map(seen),
                 *([network.network_policy(wanted)] if policy.enabled else []),
                 *([] if needed is None else [disruption.disruption_budget(wanted, pods_needed=needed)]),
             )

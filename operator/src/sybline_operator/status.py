@@ -13,7 +13,7 @@ from typing import Any, Final
 from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.manifests.workload import image_of
+from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
@@ -70,6 +70,7 @@ def describe(
     membership = seen.membership
     ready = seen.serving
     news = last_error or plan.waiting
+    amqp_port = None if seen.workload is None else amqp_port_of(seen.workload.template)
     if plan.refusal is Refusal.RESTART_WAITS and pending is not None:
         news = pending.waits_for()
     status: Json = {
@@ -93,6 +94,7 @@ def describe(
         "members": member_rows(seen),
         "endpoints": {
             "clients": f"{seen.names.client_host}:{CLIENT_PORT}",
+            "amqp": None if amqp_port is None else f"{seen.names.client_host}:{amqp_port}",
             "outside": seen.outside_address,
         },
         "secrets": {"admin": seen.names.admin_secret},

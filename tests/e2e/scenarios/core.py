@@ -2,6 +2,7 @@
 
 import time
 
+from tests.e2e.amqp_client import declare_amqp_user, publish_and_consume
 from tests.e2e.kube import wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario
 
@@ -14,12 +15,14 @@ def scale(life: Life, *sizes: int) -> None:
 
 
 def roll(life: Life) -> None:
-    """Change a field that is in every pod."""
+    """Change a field that is in every pod. The same restart enables AMQP, which a RabbitMQ client then uses."""
+    declare_amqp_user(life)
     before = set(life.uids().values())
     annotations = {"e2e/rolled-at": f"{time.monotonic():.0f}"}
-    life.patch({"podTemplate": {"annotations": annotations}})
+    life.patch({"podTemplate": {"annotations": annotations}, "amqp": {"enabled": True}})
     wait_for("every pod is another one", lambda: not before & set(life.uids().values()), deadline_s=SETTLED_S)
     life.settle(len(before))
+    publish_and_consume(life)
 
 
 def kill_leader(life: Life) -> None:

@@ -70,10 +70,11 @@ async def _find_again(life: Life) -> None:
 def _give_port(life: Life, port: int) -> bool:
     """Give the new Service the port of the old one, which the load uses; False: the old Service still exists."""
     service = life.kube.get("service", life.name)
-    [owner], [only] = service["metadata"]["ownerReferences"], service["spec"]["ports"]
+    [owner], (grpc, *others) = service["metadata"]["ownerReferences"], service["spec"]["ports"]
     if owner["uid"] != life.body()["metadata"]["uid"]:
         return False
-    ports = json.dumps({"spec": {"ports": [{**only, "nodePort": port}]}})
+    others = [{**each, "nodePort": grpc["nodePort"]} if each["nodePort"] == port else each for each in others]
+    ports = json.dumps({"spec": {"ports": [{**grpc, "nodePort": port}, *others]}})
     life.kube.kubectl("patch", "service", life.name, "--type=merge", "-p", ports)
     return True
 

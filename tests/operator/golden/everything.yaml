@@ -77,7 +77,8 @@ data:
     \ main\n  mode: sentinel\n  password_file: /etc/sybline/redis/password\n  sentinel_password_file: /etc/sybline/redis/sentinel_password\n\
     \  sentinel_username: watcher\n  username: sybline\nsessions:\n  realm: shop\n  store: redis\ntls:\n  ca_file: /etc/sybline/tls/ca.crt\n\
     \  cert_file: /etc/sybline/tls/tls.crt\n  client_auth: required\n  enabled: true\n  key_file: /etc/sybline/tls/tls.key\n"
-  sybline.yaml.optional: "listen:\n  rest_port: 7879\nrest:\n  on_http_port: false\n"
+  sybline.yaml.optional: "amqp:\n  enabled: true\n  max_connections: 2000\n  virtual_host: shop\nlisten:\n  rest_port: 7879\n\
+    rest:\n  on_http_port: false\n"
 kind: ConfigMap
 metadata:
   labels:
@@ -133,6 +134,11 @@ spec:
     port: 7879
     protocol: TCP
     targetPort: 7879
+  - appProtocol: tls
+    name: amqp
+    port: 5671
+    protocol: TCP
+    targetPort: amqp
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: sybline
@@ -167,6 +173,11 @@ spec:
     port: 2221
     protocol: TCP
     targetPort: grpc
+  - appProtocol: tls
+    name: amqp
+    port: 5671
+    protocol: TCP
+    targetPort: amqp
   selector:
     app.kubernetes.io/name: sybline
     sybline.io/cluster: orders
@@ -231,8 +242,8 @@ spec:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
         example.com/owner: shop
         kubectl.kubernetes.io/default-container: broker
-        sybline.io/made-of: '{"definitions":"","extras":"30d74f34c74da479","image":"registry.example/sybline:1.2.3","resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","ephemeral-storage":"64Mi","memory":"1Gi"}},"scheduling":"9b49b101faf09e34","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"grpc":{"drain_s":120},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"redis":{"addresses":"rediss://sentinel-0.redis,rediss://sentinel-1.redis:26380","ca_file":"/etc/sybline/redis/ca","cert_file":"/etc/sybline/redis/cert","key_file":"/etc/sybline/redis/key","master_name":"main","mode":"sentinel","password_file":"/etc/sybline/redis/password","sentinel_password_file":"/etc/sybline/redis/sentinel_password","sentinel_username":"watcher","username":"sybline"},"sessions":{"realm":"shop","store":"redis"},"tls":{"ca_file":"/etc/sybline/tls/ca.crt","cert_file":"/etc/sybline/tls/tls.crt","client_auth":"required","enabled":true,"key_file":"/etc/sybline/tls/tls.key"}},"spec":"cc69d301989bc269"}'
-        sybline.io/template: 1b0a6c652d7ba488
+        sybline.io/made-of: '{"definitions":"","extras":"30d74f34c74da479","image":"registry.example/sybline:1.2.3","resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","ephemeral-storage":"64Mi","memory":"1Gi"}},"scheduling":"9b49b101faf09e34","settings":{"admin":{"password_file":"/etc/sybline/admin/password"},"amqp":{"enabled":true,"max_connections":2000,"virtual_host":"shop"},"grpc":{"drain_s":120},"member":{"bootstrap_seed_file":"/etc/sybline/seed/member","cluster_id":"shop.orders","data_dir":"/data/sybline","recovery_file":"/etc/sybline/recovery/order"},"peer":{"secret_file":"/etc/sybline/peer/secret"},"redis":{"addresses":"rediss://sentinel-0.redis,rediss://sentinel-1.redis:26380","ca_file":"/etc/sybline/redis/ca","cert_file":"/etc/sybline/redis/cert","key_file":"/etc/sybline/redis/key","master_name":"main","mode":"sentinel","password_file":"/etc/sybline/redis/password","sentinel_password_file":"/etc/sybline/redis/sentinel_password","sentinel_username":"watcher","username":"sybline"},"sessions":{"realm":"shop","store":"redis"},"tls":{"ca_file":"/etc/sybline/tls/ca.crt","cert_file":"/etc/sybline/tls/tls.crt","client_auth":"required","enabled":true,"key_file":"/etc/sybline/tls/tls.key"}},"spec":"10a8d426730c3ff0"}'
+        sybline.io/template: ad040b09888dd02e
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -289,6 +300,9 @@ spec:
           protocol: TCP
         - containerPort: 1111
           name: peer
+          protocol: TCP
+        - containerPort: 5671
+          name: amqp
           protocol: TCP
         - containerPort: 7879
           name: rest
@@ -866,6 +880,8 @@ spec:
     - port: 2221
       protocol: TCP
     - port: 7879
+      protocol: TCP
+    - port: 5671
       protocol: TCP
     - port: 9000
       protocol: TCP

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pika
 import pytest
 
 from sybline.client.url import parse_url
@@ -36,6 +37,28 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     await world.settle()
     about = world.kube.objects[world.secret_path("app")]["metadata"]
     assert ("team" in about["labels"], about["ownerReferences"], world.secret("app")) == (False, [], values)
+
+
+@pytest.mark.parametrize(("mode", "port"), [("Disabled", 5672), ("SelfSigned", 5671)])
+async def test_the_secret_has_an_amqp_url_while_the_cluster_serves_amqp(world: World, mode: str, port: int) -> None:
+    password, cluster = "p@ss:/?#% ü", {"tenants": [{"namespace": "shop", "prefix": "shop."}], "tls": {"mode": mode}}
+    world.kube.objects["/api/v1/namespaces/messaging/configmaps/main-ca"] = {"data": {"ca.crt": "PEM"}}
+    world.put_secret("vault", password)
+    world.user("app", passwordFrom={"name": "vault"})
+    world.set_cluster(**cluster)
+    await world.settle()
+    before = world.secret("app")
+    assert "SYB_AMQP_URL" not in before
+    for amqp, virtual_host in (({}, "/"), ({"virtualHost": "a/b#c"}, "a/b#c")):
+        world.set_cluster(**cluster, amqp={"enabled": True, **amqp})
+        await world.settle()
+        url = pika.URLParameters(world.secret("app")["SYB_AMQP_URL"])
+        assert (url.host, url.port, url.virtual_host) == ("main.messaging.svc", port, virtual_host)
+        assert (url.credentials.username, url.credentials.password) == (USER, password)
+        assert (url.ssl_options is None) == (mode == "Disabled")
+    world.set_cluster(**cluster)
+    await world.settle()
+    assert (world.secret("app"), world.events().count("DriftRepaired")) == (before, 0)
 
 
 async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: World) -> None:

@@ -12,6 +12,7 @@ URL_VARIABLE: Final = "SYBLINE_URL"  # Other variables with this prefix are sett
 USER_VARIABLE: Final = "SYB_USER"
 PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret
 CA_VARIABLE: Final = "SYB_CA"  # PEM text, not a path
+AMQP_URL_VARIABLE: Final = "SYB_AMQP_URL"  # For AMQP libraries; this client does not read it.
 
 
 def read_url() -> Url | None:

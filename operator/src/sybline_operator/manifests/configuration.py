@@ -20,6 +20,8 @@ CONFIG_KEY: Final = "sybline.yaml"
 # earlier releases would reject, because `spec.image` may name any release. They never cause a restart.
 OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
 _OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"))
+# This section is in that file too, so that it stops no member of an earlier release. It does cause a restart.
+_AMQP: Final = "amqp"
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
 DATA_DIRECTORY: Final = "/data/sybline"
 PEER_DIRECTORY: Final = "/etc/sybline/peer"
@@ -41,6 +43,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
     return {
         **chosen,
         **({} if may_share_http_port(spec) else {"rest": {"on_http_port": False, **rest}}),
+        **({_AMQP: spec.amqp.model_dump(exclude_defaults=True)} if spec.amqp.enabled else {}),
         "listen": {"rest_port": rest_port(spec)},
         "member": {
             "cluster_id": wanted.names.cluster_id,
@@ -93,12 +96,16 @@ def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -
     It is None if there is no template yet. If the spec's live settings are invalid together with them, those of the
     `present` file are kept.
     """
-    restart = restart_settings(wanted) if starting_with is None else starting_with
+    restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key != _AMQP}
     for live in (_part(broker_settings(wanted), live=True), _part(_read(present), live=True)):
         tree = _merged(restart, live)
         if _is_usable(tree):
             return yaml.safe_dump(tree, sort_keys=True)
     return yaml.safe_dump(restart, sort_keys=True)
+
+
+def _startup_settings(wanted: Wanted, starting_with: Json | None) -> Json:
+    return restart_settings(wanted) if starting_with is None else starting_with
 
 
 def _part(settings: Mapping[str, Any], *, live: bool) -> Json:
@@ -118,9 +125,9 @@ def _part(settings: Mapping[str, Any], *, live: bool) -> Json:
     return part
 
 
-def _optional_file(wanted: Wanted) -> str:
+def _optional_file(wanted: Wanted, starting_with: Json | None) -> str:
     settings = broker_settings(wanted)
-    tree: Json = {}
+    tree: Json = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key == _AMQP}
     for section, name in _OPTIONAL_KEYS:
         if name in (settings.get(section) or {}):
             tree.setdefault(section, {})[name] = settings[section][name]
@@ -154,13 +161,13 @@ def _is_usable(tree: Json) -> bool:
     return True
 
 
-def config_map(wanted: Wanted, file: str) -> Json:
-    """Return the ConfigMap with the broker's configuration files."""
+def config_map(wanted: Wanted, file: str, *, starting_with: Json | None = None) -> Json:
+    """Return the ConfigMap with the broker's configuration files. `starting_with` is as for `settings_file`."""
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": metadata(wanted, wanted.names.config_map),
-        "data": {CONFIG_KEY: file, OPTIONAL_CONFIG_KEY: _optional_file(wanted)},
+        "data": {CONFIG_KEY: file, OPTIONAL_CONFIG_KEY: _optional_file(wanted, starting_with)},
     }
 
 

@@ -26,6 +26,7 @@ from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of
 from sybline_operator.manifests.rest import rest_port
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import (
+    AMQP_PORT_NAME,
     DEFINITIONS_ANNOTATION,
     HTTP_PORT,
     INSTANCE_LABEL,
@@ -177,6 +178,13 @@ def image_of(template: Json) -> str:
     return next((str(each["image"]) for each in containers if each["name"] == BROKER), "")
 
 
+def amqp_port_of(template: Json) -> int | None:
+    """Return the broker's AMQP port in a template, or None if it has none."""
+    containers = template.get("spec", {}).get("containers", ())
+    ports = (port for each in containers if each["name"] == BROKER for port in each.get("ports", ()))
+    return next((int(port["containerPort"]) for port in ports if port.get("name") == AMQP_PORT_NAME), None)
+
+
 def _pod(wanted: Wanted) -> Json:
     spec, names = wanted.spec, wanted.names
     scheduling = spec.scheduling
@@ -237,7 +245,8 @@ def _anti_affinity(wanted: Wanted) -> Json:
 
 
 def _container(wanted: Wanted) -> Json:
-    names = wanted.names
+    names, amqp = wanted.names, wanted.spec.amqp_port
+    ports = PORTS if amqp is None else {**PORTS, AMQP_PORT_NAME: amqp}
     return {
         "name": BROKER,
         "image": wanted.image,
@@ -257,7 +266,7 @@ def _container(wanted: Wanted) -> Json:
             *_definitions_file(wanted),
             *wanted.spec.pod_template.env,
         ],
-        "ports": [{"name": name, "containerPort": port, "protocol": "TCP"} for name, port in PORTS.items()],
+        "ports": [{"name": name, "containerPort": port, "protocol": "TCP"} for name, port in ports.items()],
         **({"resources": wanted.spec.resources} if wanted.spec.resources else {}),
         # Reading a long log takes time. Until it is read, only this probe counts.
         "startupProbe": {**_probe(wanted, "/livez"), "periodSeconds": 2, "failureThreshold": 300},

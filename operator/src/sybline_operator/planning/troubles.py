@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from sybline_operator import limits
+from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.planning.losses import promised, shared_nodes, tolerance, tolerated_by_placement
 from sybline_operator.planning.observation import NO_DISK_YET, MemberSeen, Observed, PodSeen
 from sybline_operator.planning.reasons import Refusal
@@ -13,6 +14,7 @@ from sybline_operator.planning.reasons import Refusal
 # Words of the scheduler. It applies these filters after the one for volumes, so only to nodes that can use the disk.
 _AFTER_VOLUME_FILTER: Final = ("topology spread", "pod affinity", "anti-affinity")
 _NODE_FULL: Final = ("Insufficient", "Too many pods")
+_WITHOUT_AMQP: Final = ("0.1.", "0.2.")  # The versions that members of earlier releases report.
 
 
 class DegradedReason(StrEnum):
@@ -44,6 +46,7 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
         *_publishes_refused(seen),
         *_logins_refused(seen),
         *_settings_refused(seen),
+        *_too_old_for_amqp(seen),
         *sorted(_pods(seen, replicas), key=_urgency),
         *_unfit(seen),
         *_short(seen),
@@ -179,6 +182,20 @@ def _settings_refused(seen: Observed) -> Iterator[Trouble]:
         if status.settings_refused_because and pod not in outdated:
             text = f"{pod} rejects its configuration: {status.settings_refused_because}"
             yield Trouble(Refusal.SETTINGS_REFUSED, text)
+
+
+def _too_old_for_amqp(seen: Observed) -> Iterator[Trouble]:
+    """Report an image that ignores `spec.amqp`. Only a member that runs it can say which release an image has."""
+    workload = seen.workload
+    if workload is None or amqp_port_of(workload.template) is None:
+        return
+    current = {pod.name for pod in seen.pods if pod.template == workload.template_hash}
+    if any(status.version.startswith(_WITHOUT_AMQP) for pod, status in seen.statuses.items() if pod in current):
+        text = (
+            f"spec.amqp needs Sybline 0.3.0 or newer, but the image {image_of(workload.template)} is older and serves "
+            "no AMQP: set a newer spec.image, or remove spec.amqp"
+        )
+        yield Trouble(Refusal.MEMBERS_TOO_OLD, text)
 
 
 def _with_name(text: str, seen: Observed) -> str:

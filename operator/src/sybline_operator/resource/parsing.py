@@ -13,11 +13,11 @@ from pydantic import ValidationError
 from sybline.config import ConfigError, check_tree
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_more
-from sybline_operator.names import Names
+from sybline_operator.names import AMQP_PORT_NAME, Names
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
-from sybline_operator.resource.spec import DEFINITIONS_VOLUME, ClusterSpec, Service
+from sybline_operator.resource.spec import DEFINITIONS_VOLUME, Amqp, ClusterSpec, Service
 
 # Keys of the broker's configuration that only the operator may set, each with the reason.
 OWNED_KEYS: Final = {
@@ -30,6 +30,7 @@ OWNED_KEYS: Final = {
     "tls": "spec.tls says where certificates come from",
     "passwords": "a pepper here could be read in a ConfigMap: name a Secret in spec.pepperSecretRef",
     "redis": "spec.sessions.redis says how to reach it",
+    "amqp": "spec.amqp also opens the port in the Services and the NetworkPolicy",
 }
 # Single keys of sections whose other keys belong to the user.
 _OWNED_SESSION_KEYS: Final = ("store", "realm")
@@ -86,6 +87,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
         )
     problems += _check_backup(spec)
     problems += _check_service(spec.service)
+    problems += _check_amqp(spec)
     problems += _check_peers("clients", spec.network_policy.clients)
     problems += _check_peers("metrics", spec.network_policy.metrics)
     problems += _check_additions(spec)
@@ -197,6 +199,19 @@ def _check_service(service: Service) -> Iterator[str]:
     yield from _check_ranges("spec.service.loadBalancerSourceRanges", service.load_balancer_source_ranges)
 
 
+def _check_amqp(spec: ClusterSpec) -> Iterator[str]:
+    """Yield sidecars that have the AMQP port. It is reserved only while in use, because older specs may have it."""
+    if not spec.amqp.enabled:
+        return
+    for container in spec.pod_template.containers:
+        ports = container.get("ports", ())
+        if any(port["containerPort"] == spec.amqp_port or port.get("name") == AMQP_PORT_NAME for port in ports):
+            yield (
+                f"spec.podTemplate.containers.{container['name']}: with spec.amqp, the port {spec.amqp_port} and the "
+                f"port name {AMQP_PORT_NAME} are the broker's"
+            )
+
+
 def _check_ranges(where: str, ranges: Iterable[str]) -> Iterator[str]:
     for text in ranges:
         try:
@@ -226,12 +241,20 @@ def _check_config(spec: ClusterSpec) -> list[str]:
         "peer": {"secret_file": "secret"},
         "admin": {"password_file": "password"},
         "tls": {"enabled": spec.tls.enabled},
+        "amqp": spec.amqp.model_dump(exclude_defaults=True),
     }
     try:
         check_tree(given, under="spec.config")
     except ConfigError as error:
-        return [problem.replace("spec.config.redis.", "spec.sessions.redis.") for problem in error.problems]
+        return [_with_field(problem) for problem in error.problems]
     return []
+
+
+def _with_field(problem: str) -> str:
+    """Name the field of the spec in a problem with a setting that does not come from `spec.config`."""
+    for name, field in Amqp.model_fields.items():
+        problem = problem.replace(f"spec.config.amqp.{name}", f"spec.amqp.{field.alias}")
+    return problem.replace("spec.config.redis.", "spec.sessions.redis.")
 
 
 def _check_scraping(spec: ClusterSpec) -> Iterator[str]:

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import BeforeValidator, Field
 
+from sybline.addresses import default_amqp_port
 from sybline_operator.json_object import Json
 from sybline_operator.resource.backup import Backup, Bootstrap
 from sybline_operator.resource.metadata import Metadata
@@ -71,6 +72,14 @@ class Service(Part):
     load_balancer_source_ranges: list[str] = []  # Empty allows all addresses.
     rest: bool | None = None  # None means true for ClusterIP only.
     annotations: dict[str, str] = {}
+
+
+class Amqp(Part):
+    """The AMQP 0-9-1 listener. The fields are the broker's settings of the same names."""
+
+    enabled: bool = False
+    virtual_host: str = "/"
+    max_connections: int | None = None  # None means the broker's default.
 
 
 class Scheduling(Part):
@@ -200,6 +209,7 @@ class ClusterSpec(Part):
     pepper_secret_ref: PepperRef | None = None
     sessions: Sessions = Sessions()
     service: Service = Service()
+    amqp: Amqp = Amqp()
     scheduling: Scheduling = Scheduling()
     pod_template: PodTemplate = PodTemplate()
     tls: Tls = Tls()
@@ -211,6 +221,11 @@ class ClusterSpec(Part):
     backup: Backup | None = None
     bootstrap: Bootstrap = Bootstrap()
     paused: bool = False
+
+    @property
+    def amqp_port(self) -> int | None:
+        """Return the AMQP port of members and Services, or None if AMQP is off."""
+        return default_amqp_port(has_tls=self.tls.enabled) if self.amqp.enabled else None
 
 
 def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:

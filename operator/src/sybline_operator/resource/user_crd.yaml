@@ -97,8 +97,8 @@ spec:
                       message: the role ROOT cannot be assigned by a resource
                 secretName:
                   description: >-
-                    The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA.
-                    Defaults to the resource's name.
+                    The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA,
+                    and SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults to the resource's name.
                   type: string
                   maxLength: 253
                   pattern: &secret ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$

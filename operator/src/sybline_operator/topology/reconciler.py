@@ -14,6 +14,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
+from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import QUEUE_KIND, Scope
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
@@ -31,6 +32,7 @@ from sybline_operator.topology.resources import (
     namespace_of,
 )
 from sybline_operator.topology.status import Reporter
+from sybline_operator.topology.user_secret import Listeners
 from sybline_operator.topology.users import apply_user, check_user_scope, confine_user
 
 log = structlog.get_logger(__name__)
@@ -193,7 +195,7 @@ class _Reconcile:
             if is_queue:
                 apply_queue(topology, resource, outcome)
             else:
-                apply_user(self._api, topology, resource, outcome, self._ca)
+                apply_user(self._api, topology, resource, outcome, self._listeners)
         except NotReady as error:
             return error
         except ApiError as error:
@@ -203,8 +205,11 @@ class _Reconcile:
         return None
 
     @cached_property
-    def _ca(self) -> str:
-        """The CAs that clients must trust, or "" without TLS."""
+    def _listeners(self) -> Listeners:
+        return Listeners(self._read_ca(), Amqp.model_validate(self._topology.cluster["spec"].get("amqp", {})))
+
+    def _read_ca(self) -> str:
+        """Return the CAs that clients must trust, or "" without TLS."""
         if not has_tls(self._topology.cluster):
             return ""
         names = self._topology.broker.names

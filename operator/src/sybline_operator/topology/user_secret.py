@@ -1,10 +1,12 @@
 """The Secret of a SyblineUser, and the one that provides its password. Both are in the resource's own namespace."""
 
 import base64
+from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
+from sybline.addresses import default_amqp_port, format_amqp_url, join_address
 from sybline.client import environment
 from sybline.util.text import trim
 from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_object_error
@@ -13,11 +15,20 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import digest
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import CLIENT_PORT, FIELD_MANAGER, Names
+from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import PasswordRef, UserSpec
 from sybline_operator.topology.resources import API_VERSION, NotReady, Reason, Resource
 
 USER_ANNOTATION: Final = "sybline.io/user"  # The name of the SyblineUser that writes the Secret.
 ROTATION_ANNOTATION: Final = "sybline.io/rotation"  # The spec.rotatePassword for which the password was generated.
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """What clients must know about a cluster besides its name."""
+
+    ca: str  # The CAs that clients must trust; empty without TLS.
+    amqp: Amqp
 
 
 class UserSecret:
@@ -59,14 +70,14 @@ class UserSecret:
         """Return whether the spec asks for a new password. Removing the field does not."""
         return self._spec.rotate_password not in ("", self._annotation(ROTATION_ANNOTATION))
 
-    def write(self, password: str, ca: str) -> bool:
+    def write(self, password: str, listeners: Listeners) -> bool:
         """Write the Secret unless it is up to date, and return whether it was written.
 
         Raises:
             NotReady: the API server rejects it.
             ApiError: the API server does not respond, or the Secret has changed since it was read.
         """
-        body = self._build(password, ca)
+        body = self._build(password, listeners)
         if self._found is not None:
             if _covers(self._found, body):
                 return False
@@ -82,14 +93,22 @@ class UserSecret:
     def _annotation(self, key: str) -> str:
         return str(self._found["metadata"].get("annotations", {}).get(key, "")) if self._found else ""
 
-    def _build(self, password: str, ca: str) -> Json:
-        resource, spec = self._resource, self._spec
+    def _amqp_url(self, password: str, listeners: Listeners) -> str:
+        has_tls = bool(listeners.ca)
+        address = join_address(self._cluster.client_host, default_amqp_port(has_tls=has_tls))
+        virtual_host = listeners.amqp.virtual_host
+        return format_amqp_url(address, self._resource.target, password, has_tls=has_tls, virtual_host=virtual_host)
+
+    def _build(self, password: str, listeners: Listeners) -> Json:
+        resource, spec, ca = self._resource, self._spec, listeners.ca
+        amqp = {environment.AMQP_URL_VARIABLE: self._amqp_url(password, listeners)} if listeners.amqp.enabled else {}
         login = f"{quote(resource.target, safe='')}:{quote(password, safe='')}"
         values = {
             environment.URL_VARIABLE: f"sybline://{login}@{self._cluster.client_host}:{CLIENT_PORT}",
             environment.USER_VARIABLE: resource.target,
             environment.PASSWORD_VARIABLE: password,
             **({environment.CA_VARIABLE: ca} if ca else {}),
+            **amqp,
         }
         owner = {"apiVersion": API_VERSION, "kind": resource.kind, "name": resource.name, "controller": True}
         about: Json = {
@@ -103,7 +122,8 @@ class UserSecret:
             "ownerReferences": [{**owner, "uid": resource.metadata["uid"]}] if spec.on_delete == "Delete" else [],
         }
         about = with_user_metadata(about, spec.common_metadata)
-        about["annotations"][HASH_ANNOTATION] = digest(about)  # It reveals entries that were removed from the spec.
+        # It reveals entries that were removed from the spec, and a key that is no longer needed.
+        about["annotations"][HASH_ANNOTATION] = digest({**about, **dict.fromkeys(amqp)})
         data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
         return {"apiVersion": "v1", "kind": "Secret", "metadata": about, "data": data}
 

@@ -14,7 +14,7 @@ from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.topology import Scope, UserSpec
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
-from sybline_operator.topology.user_secret import UserSecret, read_given_password
+from sybline_operator.topology.user_secret import Listeners, UserSecret, read_given_password
 
 ACTIONS: Final = {  # by field of the spec
     "publish": ("SubmitMessage", "SubmitBatchedMessages"),
@@ -50,7 +50,9 @@ def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
         topology.broker.call("Accounts.ApplyUser", request)
 
 
-def apply_user(api: KubernetesApi, topology: Topology, resource: Resource, outcome: Outcome, ca: str) -> None:
+def apply_user(
+    api: KubernetesApi, topology: Topology, resource: Resource, outcome: Outcome, listeners: Listeners
+) -> None:
     """Make the broker's user and its Secret match a resource, and fill in the outcome as far as that succeeds.
 
     The broker accepts a password before the Secret has it, and learns afterwards that it was delivered (M-4).
@@ -86,7 +88,7 @@ def apply_user(api: KubernetesApi, topology: Topology, resource: Resource, outco
     if password != stored:
         send(password, "")
         reach("after-new-password")
-    if secret.write(password, ca):
+    if secret.write(password, listeners):
         reach("after-secret-written")
         send(password, secret.version)
     if is_new_owner and not resource.was_applied:

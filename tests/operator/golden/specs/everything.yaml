@@ -32,6 +32,7 @@ service:
   externalTrafficPolicy: Local
   loadBalancerSourceRanges: [192.0.2.5/24]
   annotations: {example.com/internal: "true"}
+amqp: {enabled: true, virtualHost: shop, maxConnections: 2000}
 scheduling:
   affinity:
     nodeAffinity:
