@@ -1,9 +1,15 @@
-"""The kinds of exchanges, by the names that users write and by their numbers in the API."""
+"""The kinds of exchanges, by the names that users write and by their numbers in the API, and the built-in exchanges."""
 
+from collections.abc import Mapping
 from typing import Final, Literal, TypeAlias
 
 ExchangeKind: TypeAlias = Literal["direct", "fanout", "topic"]
 KINDS: Final[tuple[ExchangeKind, ...]] = ("direct", "fanout", "topic")  # In the order of the protobuf enum.
+# This exchange leads to the queue that the routing key names, as AMQP's default exchange does (R-9).
+BY_QUEUE_NAME: Final = "amq.default"
+ROUTING_KEYS_ALIAS: Final = "sybline"  # The name by which AMQP clients reach Sybline's default exchange.
+# These exist without a declaration, and are stored from their first binding on (R-9).
+PREDECLARED: Final[Mapping[str, ExchangeKind]] = {f"amq.{kind}": kind for kind in KINDS}
 
 
 def kind_to_proto(kind: str) -> str:

@@ -59,6 +59,8 @@ SUBSCRIPTION_MS: Final = 15_000  # The subscriptions of a member end this long a
 SUBSCRIPTION_LINGER_MS: Final = 10_000  # A named subscription waits this long for its client to reconnect (T-9).
 UNCLAIMED_QUEUE_MS: Final = 60_000  # An exclusive queue is deleted unless a consumer subscribes in this time (F-11).
 REPLY_QUEUE_PREFIX: Final = "sybline.reply."  # Exclusive queues with this prefix need no permission by name (F-12).
+SERVER_NAMED_PREFIX: Final = "amq.gen-"  # The same holds for the queues that a member names for an AMQP client.
+DIRECT_REPLY_TO: Final = "amq.rabbitmq.reply-to"  # And for those of direct reply-to, whose names begin with this.
 
 # --- Names (Z-2, wire §8) ---
 QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name, exchange name or routing key.
@@ -189,6 +191,17 @@ AMQPS_PORT_DEFAULT: Final = 5671  # Its default port with TLS.
 AMQP_CONNECTIONS_DEFAULT: Final = 10_000  # The default of `amqp.max_connections`.
 AMQP_CONNECTIONS_MAX: Final = 50_000  # The largest value of `amqp.max_connections`.
 AMQP_OPEN_FILES_RATIO: Final = 0.4  # AMQP uses at most this fraction of the open files that are left for clients.
+AMQP_FRAME_BYTES_MAX: Final = 128 * KIB  # The largest AMQP frame.
+AMQP_CHANNELS_MAX: Final = 2_047  # The most channels of a connection.
+AMQP_HEARTBEAT_S: Final = 60  # The heartbeat timeout that a member proposes.
+AMQP_TABLE_DEPTH_MAX: Final = 32  # The deepest nesting of field tables and arrays.
+AMQP_PREFETCH_MAX: Final = 65_535  # The most unacked messages of a consumer, also with a prefetch of 0.
+AMQP_LOGIN_FRAME_BYTES_MAX: Final = 8 * KIB  # The largest frame before the login is complete.
+AMQP_LOGIN_S_MAX: Final = 10.0  # A client has this long for the TLS handshake and the login together.
+AMQP_LOGINS_MAX: Final = 1_024  # The most connections that have not logged in. A further one replaces the oldest.
+AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this long without a leader.
+# A client has this long to complete a message, or to commit a transaction, of more than LARGE_ANSWER_BYTES.
+AMQP_UPLOAD_S_MAX: Final = 60.0
 
 # --- Replication and storage ---
 # A member with less than 1 GiB of memory has smaller buffers than these; see `util/memory_budget.py`.

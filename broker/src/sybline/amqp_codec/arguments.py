@@ -1,0 +1,162 @@
+"""Translates RabbitMQ's `x-` arguments into the options of queues and exchanges.
+
+The listener and the import of RabbitMQ's definitions both use it. An unknown argument is accepted, as RabbitMQ does. A
+known one that changes delivery is either translated or rejected.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final, TypeVar
+
+from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME, KINDS, ROUTING_KEYS_ALIAS, ExchangeKind
+from sybline.queue_options import QueueOptions
+
+_T = TypeVar("_T", str, bool)
+CONSUMER_TIMEOUT: Final = "x-consumer-timeout"
+QUEUE_TYPE: Final = "x-queue-type"
+# The arguments that a redeclaration must repeat.
+COMPARED_ARGUMENTS: Final = (
+    QUEUE_TYPE,
+    CONSUMER_TIMEOUT,
+    "x-message-ttl",
+    "x-expires",
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-overflow",
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+    "x-max-priority",
+    "x-single-active-consumer",
+    "x-delivery-limit",
+)
+_OVERFLOWS: Final = {"drop-head": "drop_oldest", "reject-publish": "skip"}
+_NO_STREAMS: Final = "streams are not supported; bind one queue for each reader to a fanout exchange"
+_UNSUPPORTED: Final = {
+    "x-stream-offset": _NO_STREAMS,
+    "x-priority": "consumer priorities are not supported; use x-single-active-consumer for a standby consumer",
+    "x-message-deduplication": "deduplication by header is not supported; deduplicate in the consumer",
+    "x-delayed-retry-type": "it is not supported; set the queue's retry_delay_ms with `sybline queues`",
+}
+_EXCHANGE_ADVICE: Final = {
+    "headers": "put the header values into the routing key, and use a topic exchange",
+    "x-consistent-hash": "hash in the publisher, and use a direct exchange",
+}
+
+
+def _invalid(name: str, why: str) -> ValueError:
+    return ValueError(f"invalid arg '{name}': {why}")
+
+
+def _read_number(arguments: Mapping[str, object], name: str, least: int, most: int) -> int | None:
+    value = arguments.get(name)
+    if value is None:
+        return None
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+        raise _invalid(name, f"it must be an integer from {least} to {most}, not {value!r}")
+    return int(value)
+
+
+def _read(arguments: Mapping[str, object], name: str, kind: type[_T]) -> _T | None:
+    value = arguments.get(name)
+    if value is None or isinstance(value, kind):
+        return value
+    raise _invalid(name, f"it must be a {'string' if kind is str else 'boolean'}, not {value!r}")
+
+
+def check_supported(arguments: Mapping[str, object]) -> None:
+    """Reject the arguments of queues, exchanges and consumers that would change delivery, and have no equivalent.
+
+    Raises:
+        ValueError: one is set. The text says what to do instead.
+    """
+    for name, advice in _UNSUPPORTED.items():
+        if arguments.get(name) not in (None, 0, "disabled"):
+            raise _invalid(name, advice)
+
+
+def consumer_timeout_ms(arguments: Mapping[str, object]) -> int | None:
+    """Return the ack timeout in the arguments of a queue or a consumer. It cannot exceed the longest lease (L-5)."""
+    return _read_number(arguments, CONSUMER_TIMEOUT, 1, limits.LEASE_RENEWAL_MS_MAX)
+
+
+def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
+    """Return the options that the arguments of a queue specify. Durations are raised to their minimum.
+
+    Raises:
+        ValueError: an argument is invalid or not supported. The text names it.
+    """
+    check_supported(arguments)
+    consumer_timeout_ms(arguments)
+    queue_type = _read(arguments, QUEUE_TYPE, str)
+    if queue_type not in (None, "classic", "quorum"):
+        raise _invalid(QUEUE_TYPE, _NO_STREAMS if queue_type == "stream" else "it must be classic or quorum")
+    ttl_ms = _read_number(arguments, "x-message-ttl", 0, limits.TTL_MS_MAX)
+    expires_ms = _read_number(arguments, "x-expires", 1, limits.TTL_MS_MAX)
+    redeliveries = _read_number(arguments, "x-delivery-limit", -1, limits.QUEUE_NUMBER_MAX - 1)
+    return QueueOptions(
+        message_ttl_ms=None if ttl_ms is None else max(ttl_ms, limits.TTL_MS_MIN),
+        expires_ms=None if expires_ms is None else max(expires_ms, limits.QUEUE_EXPIRY_MS_MIN),
+        max_attempts=None if redeliveries is None else redeliveries + 1,
+        max_priority=_read_number(arguments, "x-max-priority", 0, limits.QUEUE_PRIORITY_MAX),
+        single_active_consumer=_read(arguments, "x-single-active-consumer", bool),
+        **_read_limits(arguments),
+        **_read_dead_letter_target(arguments),
+    )
+
+
+def _read_limits(arguments: Mapping[str, object]) -> dict[str, Any]:
+    messages = _read_number(arguments, "x-max-length", 1, limits.QUEUE_BYTES_MAX)
+    body_bytes = _read_number(arguments, "x-max-length-bytes", 1, limits.QUEUE_BYTES_MAX)
+    overflow = _read(arguments, "x-overflow", str) or "drop-head"
+    if overflow not in _OVERFLOWS:
+        raise _invalid("x-overflow", f"{overflow!r} is not supported; use drop-head or reject-publish")
+    if messages is None and body_bytes is None:
+        return {}
+    return {
+        "max_messages": messages and min(messages, limits.QUEUE_NUMBER_MAX),
+        "max_bytes": body_bytes,
+        "overflow": _OVERFLOWS[overflow],
+        "limits_exclude_unacked": True,
+    }
+
+
+def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
+    exchange = _read(arguments, "x-dead-letter-exchange", str)
+    routing_key = _read(arguments, "x-dead-letter-routing-key", str)
+    if exchange is None:
+        if routing_key is not None:
+            raise _invalid("x-dead-letter-routing-key", "it needs x-dead-letter-exchange")
+        return {}
+    if exchange == ROUTING_KEYS_ALIAS and not routing_key:
+        raise _invalid("x-dead-letter-exchange", f"{exchange!r} needs x-dead-letter-routing-key")
+    if exchange in ("", ROUTING_KEYS_ALIAS):
+        # A queue's name is its routing key. Naming the key needs a permission on that key only (R-9).
+        exchange = None if routing_key else BY_QUEUE_NAME
+    return {"dead_letter_exchange": exchange, "dead_letter_routing_key": routing_key or None}
+
+
+def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:
+    """Return the kind of an exchange. Every exchange can delay, so a delayed one is only its `x-delayed-type`.
+
+    Raises:
+        ValueError: the type is unknown or not supported.
+    """
+    check_supported(arguments)
+    if type_name == "x-delayed-message":
+        type_name = _read(arguments, "x-delayed-type", str) or ""
+        if not type_name:
+            raise _invalid("x-delayed-type", "an exchange of the type x-delayed-message needs it")
+    for kind in KINDS:
+        if kind == type_name:
+            return kind
+    if type_name in _EXCHANGE_ADVICE:
+        raise ValueError(f"exchange type {type_name!r} is not supported; {_EXCHANGE_ADVICE[type_name]}")
+    raise ValueError(f"unknown exchange type {type_name!r}; use direct, fanout or topic")
+
+
+def alternate_exchange(arguments: Mapping[str, object]) -> str:
+    """Return the alternate exchange in the arguments of an exchange, or "" if there is none."""
+    name = _read(arguments, "alternate-exchange", str)
+    if name in ("", ROUTING_KEYS_ALIAS, BY_QUEUE_NAME):
+        raise _invalid("alternate-exchange", "a default exchange cannot be an alternate; name another exchange")
+    return name or ""

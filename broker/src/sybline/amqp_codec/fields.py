@@ -1,0 +1,143 @@
+"""Field tables and their values, with the type codes that RabbitMQ uses.
+
+Decoding checks every length against the data and bounds the nesting depth, so its work and memory are linear in the
+size of a frame.
+"""
+
+import struct
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Final, TypeAlias
+
+from sybline import limits
+
+FieldTable: TypeAlias = dict[str, Any]  # Values are None, bool, int, float, Decimal, str, bytes, lists and tables.
+
+_DECIMAL: Final = struct.Struct(">Bi")
+_FORMATS: Final = {"t": "?", "b": "b", "B": "B", "s": "h", "u": "H", "I": "i", "i": "I", "l": "q", "L": "Q"}
+_NUMBERS: Final = {ord(code): struct.Struct(">" + each) for code, each in (_FORMATS | {"f": "f", "d": "d"}).items()}
+_STRING, _BYTES, _TABLE, _ARRAY, _TIME, _SCALED, _VOID = b"SxFATDV"
+
+
+class MalformedData(ValueError):
+    """Bytes are not what the protocol prescribes. The text says what is wrong with them."""
+
+
+class Timestamp(int):
+    """Unix time in seconds, which has a type code of its own."""
+
+    __slots__ = ()
+
+
+# --- decoding ---
+def take(data: bytes, at: int, size: int) -> bytes:
+    """Return exactly `size` bytes from an offset on."""
+    taken = data[at : at + size]
+    if len(taken) < size:
+        raise MalformedData(f"a field of {size} bytes extends beyond the end of its frame or table")
+    return taken
+
+
+def take_sized(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
+    """Return the bytes that follow a length of 1 or 4 bytes, and the offset after them."""
+    start = at + length_bytes
+    size = int.from_bytes(take(data, at, length_bytes))
+    return take(data, start, size), start + size
+
+
+def decode_name(data: bytes) -> str:
+    """Decode a short string. Bytes that are not UTF-8 become surrogates, so that `encode_name` restores them."""
+    return data.decode(errors="surrogateescape")
+
+
+def decode_table(data: bytes, depth: int = 1) -> FieldTable:
+    """Decode the entries of a table, without its length. A string that is not UTF-8 becomes bytes."""
+    table: FieldTable = {}
+    at = 0
+    while at < len(data):
+        name, at = take_sized(data, at, 1)
+        table[decode_name(name)], at = _decode_value(data, at, depth)
+    return table
+
+
+def split_table(data: bytes) -> dict[str, bytes]:
+    """Return the encoded entries of a table by name, so that some can be replaced and the others keep their types."""
+    entries: dict[str, bytes] = {}
+    start = 0
+    while start < len(data):
+        name, at = take_sized(data, start, 1)
+        _, end = _decode_value(data, at, 1)
+        entries[decode_name(name)], start = data[start:end], end
+    return entries
+
+
+def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+    code, at = take(data, at, 1)[0], at + 1
+    if code == _STRING:
+        raw, at = take_sized(data, at, 4)
+        try:
+            return raw.decode(), at
+        except UnicodeDecodeError:
+            return raw, at
+    if (number := _NUMBERS.get(code)) is not None:
+        return number.unpack(take(data, at, number.size))[0], at + number.size
+    if code == _VOID:
+        return None, at
+    if code in (_TABLE, _ARRAY):
+        if depth >= limits.AMQP_TABLE_DEPTH_MAX:
+            raise MalformedData(f"tables and arrays are nested deeper than the limit of {limits.AMQP_TABLE_DEPTH_MAX}")
+        raw, at = take_sized(data, at, 4)
+        return (decode_table if code == _TABLE else _decode_array)(raw, depth + 1), at
+    return _decode_rare_value(code, data, at)
+
+
+def _decode_rare_value(code: int, data: bytes, at: int) -> tuple[Any, int]:
+    if code == _BYTES:
+        return take_sized(data, at, 4)
+    if code == _TIME:
+        return Timestamp.from_bytes(take(data, at, 8)), at + 8
+    if code == _SCALED:
+        scale, digits = _DECIMAL.unpack(take(data, at, _DECIMAL.size))
+        return Decimal(digits).scaleb(-scale), at + _DECIMAL.size
+    raise MalformedData(f"unknown field type 0x{code:02x}")
+
+
+def _decode_array(data: bytes, depth: int) -> list[Any]:
+    values = []
+    at = 0
+    while at < len(data):
+        value, at = _decode_value(data, at, depth)
+        values.append(value)
+    return values
+
+
+# --- encoding ---
+def with_length(data: bytes, length_bytes: int) -> bytes:
+    """Prefix bytes with their length, of 1 or 4 bytes."""
+    return len(data).to_bytes(length_bytes) + data
+
+
+def encode_name(name: str) -> bytes:
+    """Encode a short string, with its length."""
+    return with_length(name.encode(errors="surrogateescape"), 1)
+
+
+def encode_table(table: Mapping[str, Any]) -> bytes:
+    """Encode the entries of a table, without its length. Integers get 64 bits."""
+    return b"".join([encode_name(name) + _encode_value(value) for name, value in table.items()])
+
+
+def _encode_value(value: Any) -> bytes:
+    if isinstance(value, str):
+        return b"S" + with_length(value.encode(), 4)
+    if isinstance(value, bool):
+        return b"t\1" if value else b"t\0"
+    if isinstance(value, int):
+        return b"T" + value.to_bytes(8) if isinstance(value, Timestamp) else b"l" + value.to_bytes(8, signed=True)
+    if isinstance(value, bytes):
+        return b"x" + with_length(value, 4)
+    if isinstance(value, list):
+        return b"A" + with_length(b"".join(map(_encode_value, value)), 4)
+    if isinstance(value, dict):
+        return b"F" + with_length(encode_table(value), 4)
+    raise TypeError(f"a member never sends a field of the type {type(value).__name__}")

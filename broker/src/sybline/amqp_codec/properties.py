@@ -1,0 +1,59 @@
+"""The properties of a message. Their values stay encoded, so that a consumer gets the bytes that were published."""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final
+
+from sybline.amqp_codec.fields import MalformedData, take, with_length
+
+NO_PROPERTIES: Final = b"\0\0"
+# In the order of their flags: the size of a number, or the negative size of the length before a string or a table.
+_SIZES: Final = {
+    "content-type": -1,
+    "content-encoding": -1,
+    "headers": -4,
+    "delivery-mode": 1,
+    "priority": 1,
+    "correlation-id": -1,
+    "reply-to": -1,
+    "expiration": -1,
+    "message-id": -1,
+    "timestamp": 8,
+    "type": -1,
+    "user-id": -1,
+    "app-id": -1,
+    "cluster-id": -1,
+}
+_FLAGS: Final = {name: 0x8000 >> number for number, name in enumerate(_SIZES)}
+
+
+@lru_cache(maxsize=256)
+def _list_present(flags: bytes) -> tuple[tuple[str, int], ...]:
+    bits = int.from_bytes(flags)
+    if bits & ~sum(_FLAGS.values()):
+        raise MalformedData(f"unknown property flags in 0x{bits:04x}")
+    return tuple((name, size) for name, size in _SIZES.items() if bits & _FLAGS[name])
+
+
+def split_properties(data: bytes) -> dict[str, bytes]:
+    """Return the encoded value of each property that is present, without its length. The headers are not checked.
+
+    Raises:
+        MalformedData: the lengths do not add up to the data.
+    """
+    values: dict[str, bytes] = {}
+    at = 2
+    for name, size in _list_present(take(data, 0, 2)):
+        start = at - size if size < 0 else at
+        at = start + (int.from_bytes(data[at:start]) if size < 0 else size)
+        values[name] = data[start:at]
+    if at != len(data):
+        raise MalformedData(f"properties of {len(data)} bytes have fields of {at} bytes")
+    return values
+
+
+def join_properties(values: Mapping[str, bytes]) -> bytes:
+    """Reverse `split_properties`."""
+    flags = sum([_FLAGS[name] for name in values]).to_bytes(2)
+    fields = [with_length(values[name], -size) if size < 0 else values[name] for name, size in _list_present(flags)]
+    return flags + b"".join(fields)
