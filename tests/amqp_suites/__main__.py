@@ -5,7 +5,6 @@ the logs of the last run.
 """
 
 import argparse
-import importlib
 import shutil
 import signal
 import sys
@@ -15,20 +14,15 @@ from pathlib import Path
 
 from tests.amqp_suites import go_suite, outcomes, python_suites
 from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
-from tests.amqp_suites.outcomes import FAILED, PASSED, Outcomes, Selection
-
-
-def run_programs(broker: Broker, work_dir: Path, _: Selection) -> Outcomes:
-    programs = importlib.import_module("tests.amqp_suites.programs")
-    return {"programs": PASSED if programs.run(broker, work_dir) else FAILED}
-
+from tests.amqp_suites.outcomes import Outcomes, Selection
+from tests.amqp_suites.programs import suite as programs
 
 SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "py-amqp": python_suites.run_py_amqp,
     "go": go_suite.run,
     "kombu": python_suites.run_kombu,
     "aio-pika": python_suites.run_aio_pika,
-    "programs": run_programs,
+    "programs": programs.run,
 }
 
 

@@ -1,0 +1,5 @@
+module example.com/page
+
+go 1.25.0
+
+require github.com/rabbitmq/amqp091-go v1.17.0

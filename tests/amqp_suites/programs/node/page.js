@@ -1,0 +1,2 @@
+// Runs the AMQP example of docs/clients/node.md.
+// EXAMPLE

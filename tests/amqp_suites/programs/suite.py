@@ -1,0 +1,81 @@
+"""Programs on real AMQP libraries and frameworks, each run through a killed leader.
+
+`make test-amqp ONLY=programs K=celery` chooses some of them. They need Go, Node with npm, and Java with Maven.
+"""
+
+import time
+from functools import partial
+from pathlib import Path
+
+from tests.amqp_suites.brokers import BIN, Broker, Sybline
+from tests.amqp_suites.outcomes import FAILED, PASSED, SKIPPED, Outcomes, Selection
+from tests.amqp_suites.programs import building, checker, pages
+from tests.amqp_suites.programs.checker import Command, Program, ProgramError
+from tests.amqp_suites.programs.pika_patterns import PATTERNS
+
+PACKAGE = "tests.amqp_suites.programs"
+
+
+def _python(module: str, *arguments: str | Path) -> Command:
+    return [BIN / "python", "-m", module, *arguments]
+
+
+def _pika(pattern: str, _: str) -> list[Command]:
+    return [_python(f"{PACKAGE}.pika_patterns", pattern)]
+
+
+def _celery(pool: str, name: str) -> list[Command]:
+    app = f"{PACKAGE}.celery_app"
+    worker = ("worker", "--pool", pool, "--concurrency", "2", "--hostname", f"worker@{name}")
+    return [_python("celery", "--app", app, *worker), _python(app)]
+
+
+def _dramatiq(_: str) -> list[Command]:
+    app = f"{PACKAGE}.dramatiq_app"
+    return [_python("dramatiq", app, "--processes", "1", "--threads", "2"), _python(app)]
+
+
+def _java(*arguments: str, at_leader: bool = False, backlog: int = checker.BACKLOG) -> Program:
+    return Program(lambda _: [building.java(*arguments)], at_leader=at_leader, backlog=backlog)
+
+
+PROGRAMS = {
+    **{f"pika-{pattern}": Program(partial(_pika, pattern)) for pattern in PATTERNS},
+    "amqplib": Program(lambda _: [building.node("load.js")]),
+    "java-client": _java("JavaClient"),
+    "java-client-recovery": _java("JavaClient", at_leader=True),
+    "spring-listener": _java("Spring", "listener"),
+    "spring-recovery": _java("Spring", "listener", at_leader=True),
+    "spring-reply-to": _java("Spring", "reply-to", backlog=0),  # Each call waits for its reply.
+    "celery-prefork": Program(partial(_celery, "prefork")),
+    "celery-gevent": Program(partial(_celery, "gevent")),
+    "celery-quorum": Program(partial(_celery, "prefork"), environment={"QUORUM": "1"}),
+    "dramatiq": Program(_dramatiq),
+    "perf-test": Program(lambda _: [_python(f"{PACKAGE}.perf_test", *building.java("com.rabbitmq.perf.PerfTest"))]),
+}
+
+
+def run(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
+    """Run the selected programs one after the other. Their events and logs stay in `work_dir`."""
+    outcomes = {}
+    for name in filter(selection.includes, [*pages.EXAMPLES, *PROGRAMS]):
+        started = time.monotonic()
+        outcomes[name], summary = _run_one(name, broker, work_dir / name)
+        print(f"{name}: {outcomes[name]} in {time.monotonic() - started:.0f} s: {summary}", flush=True)
+    return outcomes
+
+
+def _run_one(name: str, broker: Broker, directory: Path) -> tuple[str, str]:
+    if name in pages.EXAMPLES:
+        try:
+            return PASSED, pages.check(name, broker.urls[0])
+        except ProgramError as error:
+            return FAILED, str(error)
+    if not isinstance(broker, Sybline):
+        return SKIPPED, "a single node has no leader to kill"
+    try:
+        return PASSED, checker.check(PROGRAMS[name], broker, directory)
+    except ProgramError as error:
+        return FAILED, f"{error}\n  its events and logs are in {directory}"
+    finally:
+        broker.restart_killed()
