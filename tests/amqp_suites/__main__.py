@@ -14,10 +14,12 @@ from pathlib import Path
 
 from tests.amqp_suites import go_suite, outcomes, python_suites
 from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
+from tests.amqp_suites.differential import comparing
 from tests.amqp_suites.outcomes import Outcomes, Selection
 from tests.amqp_suites.programs import suite as programs
 
 SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
+    "differential": comparing.run,
     "py-amqp": python_suites.run_py_amqp,
     "go": go_suite.run,
     "kombu": python_suites.run_kombu,

@@ -27,21 +27,26 @@ AIO_PIKA_LEFT_OUT = (
 
 def run_py_amqp(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
     tests = _copy_tests("amqp", work_dir, "t")
+    # Its tests reuse the name of an exclusive queue right after a connection has failed, which races on RabbitMQ too.
+    arguments = ["t/integration/test_rmq.py", "--force-reruns=1", "--reruns-delay=1", "--only-rerun=ResourceLocked"]
     # The TLS tests need the certificates of a container, and two of them connect to a host on the internet.
-    return _pytest(broker, tests, selection, ["t/integration/test_rmq.py"], left_out="tls")
+    return _pytest(broker, tests, selection, arguments, left_out="tls")
 
 
 def run_kombu(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
     tests, file = _copy_tests("kombu", work_dir, "t"), "t/integration/test_py_amqp.py"
     with _closed_address() as closed:
         _replace(tests / file, "localhost:12345", closed)
-        return _pytest(broker, tests, selection, [file])
+        return _pytest(broker, tests, selection, [file, "-p", "no:rerunfailures"])  # a retry could hide a fault
 
 
 def run_aio_pika(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
     tests = _copy_tests("aio-pika", work_dir, "tests")
     with (tests / "tests/conftest.py").open("a") as conftest:
         conftest.write("\nfrom aio_pika_fixtures import amqp_direct_url, memory_tracer, pytest_configure\n")
+    # Many tests declare an auto-delete exchange named "direct", so each worker needs another name for it.
+    _replace(tests / "tests/test_amqp.py", '"direct"', 'os.environ["PYTEST_XDIST_WORKER"]')
+    _replace(tests / "tests/test_amqp.py", "import asyncio\n", "import asyncio, os\n")
     arguments = ["tests", *(f"--ignore=tests/{name}" for name in AIO_PIKA_LEFT_OUT)]
     arguments += ["-n", str(AIO_PIKA_WORKERS), "--dist", "loadgroup"]
     with _closed_address() as closed:
@@ -77,7 +82,7 @@ def _closed_address() -> Iterator[str]:
 def _pytest(
     broker: Broker, tests: Path, selection: Selection, arguments: Sequence[str], *, left_out: str = ""
 ) -> Outcomes:
-    """Run pytest, without the tests that have `left_out` in their ids. No test is retried."""
+    """Run pytest, without the tests that have `left_out` in their ids."""
     results, chosen = tests / "outcomes.tsv", tests / "selection.json"
     ids = None if selection.ids is None else sorted(selection.ids)
     chosen.write_text(json.dumps({"ids": ids, "left_out": left_out}))

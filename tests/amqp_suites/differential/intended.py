@@ -1,0 +1,15 @@
+"""The probes in which Sybline differs from RabbitMQ 4.2 on purpose."""
+
+REFUSED = r"channel\.close reply_code=406 "
+
+# By probe: a pattern that each line must match which only Sybline's transcript has, and the reason.
+INTENDED: dict[str, tuple[str, str]] = {
+    "stream_queue": (REFUSED, "Sybline has no streams"),
+    "headers_exchange": (REFUSED, "Sybline routes by key only"),
+    "reject_publish_dlx": (REFUSED, "a rejected publish is not dead-lettered"),
+    "consumer_priority": (REFUSED, "Sybline has no consumer priorities"),
+    "name_with_comma": (REFUSED, "names in Sybline have no commas"),
+    "sender_selected_routing": (REFUSED, "CC and BCC are refused, since ignoring them would lose messages"),
+    "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),
+    "delivery_count_of_classic_queue": ("x-delivery-count=l:1", "every queue counts deliveries, as quorum queues do"),
+}
