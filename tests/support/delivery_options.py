@@ -27,6 +27,7 @@ def random_policy(rng: random.Random, targets: Sequence[tuple[str, str]]) -> Que
         exclusive=is_exclusive,
         auto_delete=deletes_itself,
         expires_ms=40_000 if rng.random() < 0.15 else 0,
+        limits_exclude_unacked=rng.random() < 0.4,
     )
 
 

@@ -38,6 +38,7 @@ SET_DEFAULTS = "settings set queues.deliveries=5 queues.messages=500 queues.byte
 DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5).completed()
 POLICY: dict[str, Any] = {
     "overflow": "drop_oldest",
+    "limits_exclude_unacked": True,
     "message_ttl_ms": 90_000,
     "max_priority": 3,
     "retry_delay_ms": 1_500,
@@ -52,7 +53,7 @@ POLICY: dict[str, Any] = {
 POLICY_FLAGS = (
     "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "
     "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
-    "--single-active-consumer --expires 1d"
+    "--single-active-consumer --expires 1d --limits-exclude-unacked"
 )
 
 

@@ -45,6 +45,12 @@ def test_every_trouble_is_found_and_the_most_severe_is_first(given: pb.Queue, ki
     assert [each.kind for each in find_troubles(given)] == kinds
 
 
+def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:
+    given = queue(ready=1, leased=100, bytes=1_010, excluded_bytes=1_000, most_bytes=1_000)
+    given.options.limits_exclude_unacked = True
+    assert not list(find_troubles(given))
+
+
 def test_skipped_messages_are_not_rejected_publishes() -> None:
     assert troubles.count_rejected(pb.Queue(totals={"refused": {"skipped": 5, "queue_full": 2}})) == 2
 

@@ -21,6 +21,13 @@ def test_scheduled_messages_fill_a_queue_but_are_no_backlog() -> None:
     assert page['sybline_queue_backlog{queue="q"}'] == 3
 
 
+def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:
+    policy = QueuePolicy(limits_exclude_unacked=True)
+    page = scrape(queue("q", ready=3, leased=20, bytes=230, excluded_bytes=200, max_bytes=100, policy=policy))
+    assert page['sybline_queue_fill_ratio{queue="q",limit="messages"}'] == 0.3
+    assert page['sybline_queue_fill_ratio{queue="q",limit="bytes"}'] == 0.3
+
+
 def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that_rejects() -> None:
     page = scrape(
         queue("reply", number=1, ready=10, policy=QueuePolicy(exclusive=True, overflow="skip")),

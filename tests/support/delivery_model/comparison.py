@@ -74,6 +74,8 @@ class Comparison:
             assert (stats.scheduled, stats.leased) == (counts[SCHEDULED], counts[LEASED])
             assert (stats.delayed, stats.parked) == (counts[DELAYED], counts[PARKED])
             assert stats.bytes == sum(message.size for message in queue.messages)
+            excluded = queue.in_state(LEASED) if queue.policy.limits_exclude_unacked else []
+            assert stats.excluded_bytes == sum(message.size for message in excluded)
             assert Counter(stats.counters.removed) == queue.removed
             assert not queue.subscriptions or stats.consumers == len(queue.subscriptions)
             self._check_limits(queue)
@@ -99,8 +101,9 @@ class Comparison:
         """Only what it has dropped and cannot move takes a queue beyond its limits (F-7), unless they were lowered."""
         sizes = [each.size for each in queue.messages if (each.state, each.reason) != (PARKED, "overflow")]
         count, body_bytes = len(sizes), sum(sizes)
-        assert count <= max(queue.size, queue.checked[0]), queue
-        assert not queue.max_bytes or body_bytes <= max(queue.max_bytes, queue.checked[1]), queue
+        if not queue.policy.limits_exclude_unacked:  # Otherwise leases and requeues do so too (Q-2).
+            assert count <= max(queue.size, queue.checked[0]), queue
+            assert not queue.max_bytes or body_bytes <= max(queue.max_bytes, queue.checked[1]), queue
         queue.checked = count, body_bytes
 
 

@@ -4,6 +4,7 @@ from collections import Counter
 from dataclasses import replace
 from itertools import takewhile
 
+from sybline.state_machine.queues.overflow import TRIMMED_PER_ENTRY_MAX
 from tests.support.delivery_model.queue import DELAYED, LEASED, PARKED, READY, SCHEDULED, Message, Queue
 from tests.support.delivery_model.routing import Routing
 
@@ -71,22 +72,34 @@ class Messages:
     def store(self, queue: Queue, new: list[Message]) -> None:
         """Append messages that the queue accepts, and drop what it then has too much."""
         over, over_bytes = queue.excess([message.size for message in new])
+        drops = queue.policy.overflow == "drop_oldest" and (over > 0 or over_bytes > 0)
+        trims = drops and queue.policy.limits_exclude_unacked and not queue.has_entered
         for message in new:
             queue.enter(message, self.timer_ms)
-        while queue.policy.overflow == "drop_oldest" and (over > 0 or over_bytes > 0) and queue.droppable():
+        while drops and (over > 0 or over_bytes > 0) and queue.droppable():
             oldest = queue.droppable()[0]
             over, over_bytes = over - 1, over_bytes - oldest.size
-            if not queue.has_target:
-                self.remove(queue, oldest, "overflow")
-                continue
-            self._park(queue, oldest, "overflow")
-            queue.dropped.append(oldest)
-            if queue not in self._overflowing:
-                self._overflowing.append(queue)
+            self._drop(queue, oldest)
+        for _ in range(TRIMMED_PER_ENTRY_MAX if trims else 0):
+            droppable = queue.droppable()
+            if not droppable or droppable[0] in new or not queue.is_above_limits():
+                break
+            self._drop(queue, droppable[0])
+
+    def _drop(self, queue: Queue, message: Message) -> None:
+        if not queue.has_target:
+            self.remove(queue, message, "overflow")
+            return
+        self._park(queue, message, "overflow")
+        queue.dropped.append(message)
+        if queue not in self._overflowing:
+            self._overflowing.append(queue)
 
     def end_entry(self) -> None:
         while self._overflowing:
             self.unpark(self._overflowing[0])
+        for queue in self.queues.values():
+            queue.has_entered = False
 
     # --- leases ---
     def lease(self, queue: Queue, consumer: bytes, amount: int, lease_ms: int) -> list[Message]:
@@ -212,6 +225,8 @@ class Messages:
         since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, deaths)]
         targets = [target for target in routed if target.name not in since_rejection]
         is_above_limit = queue in targets and len(queue.messages) > queue.size
+        # The bytes of a whole range count once its lease has ended, while the model ends one lease at a time.
+        is_above_limit |= queue in targets and queue.policy.limits_exclude_unacked and queue.max_bytes > 0
         is_open = is_above_limit or any(self._drops_into(target, queue, letter) for target in targets)
         if is_open and message.state != PARKED:
             raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
@@ -231,7 +246,8 @@ class Messages:
         if queue is other or (queue.policy.overflow, other.policy.overflow) != ("drop_oldest", "reject"):
             return False
         is_target = any(other in self._targets(queue, each.key) for each in queue.messages)
-        return is_target and not self.accepts(queue, [new])
+        excludes_bytes = other.policy.limits_exclude_unacked and other.max_bytes > 0
+        return is_target and (excludes_bytes or not self.accepts(queue, [new]))
 
     def move_in(self, source: Queue, message: Message, target: Queue, moved: Message) -> bool:
         """Move a message to its only target, which never skips it, and does not hold its id twice (P-6)."""

@@ -61,6 +61,7 @@ class Queue:
     subscriptions: list[Subscription] = field(default_factory=list)
     idle_until_ms: int = 0
     checked: tuple[int, int] = (0, 0)  # Its messages and bytes after the previous log entry.
+    has_entered: bool = False  # Whether this log entry has added a message.
     parked: list[Message] = field(default_factory=list)  # In the order in which they move.
 
     @property
@@ -70,9 +71,18 @@ class Queue:
     def in_state(self, *states: str) -> list[Message]:
         return [message for message in self.messages if message.state in states]
 
+    def counted(self) -> list[Message]:
+        """Return the messages that count toward the limits (Q-2)."""
+        excluded = self.in_state(LEASED) if self.policy.limits_exclude_unacked else []
+        return [message for message in self.messages if message not in excluded and message not in self.dropped]
+
+    def is_above_limits(self) -> bool:
+        sizes = [message.size for message in self.counted()]
+        return len(sizes) > self.size or 0 < self.max_bytes < sum(sizes)
+
     def excess(self, sizes: list[int]) -> tuple[int, int]:
         """Return how many of these new messages, and how many of their bytes, do not fit."""
-        kept = [message.size for message in self.messages if message not in self.dropped]
+        kept = [message.size for message in self.counted()]
         over_bytes = sum(sizes) - max(0, self.max_bytes - sum(kept)) if self.max_bytes else 0
         return len(sizes) - max(0, self.size - len(kept)), over_bytes
 
@@ -87,6 +97,7 @@ class Queue:
         if not (policy.max_priority or policy.routes_dead_letters or self.is_dlq):
             message.priority = 0
         self.messages.append(message)
+        self.has_entered = True
         message.state = SCHEDULED if message.due_ms > timer_ms else READY
         ttls = [ttl_ms for ttl_ms in (message.own_ttl_ms, policy.message_ttl_ms) if ttl_ms]
         if ttls and message.state == READY:

@@ -227,7 +227,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             timeout: Seconds for the whole call.
 
         Keyword Args:
-            max_messages (int): Maximum queue length, including unacked and scheduled messages.
+            max_messages (int): Maximum queue length, including scheduled messages, and by default unacked ones.
             max_bytes (int): Maximum total size of the message bodies. 0 means no limit.
             max_attempts (int): Failed attempts until a message is dead-lettered, or deleted if there is no
                 dead-letter queue. 0 means no limit.

@@ -70,7 +70,9 @@ def count_rejected(queue: pb.Queue) -> int:
 
 
 def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
-    limits, messages, size = queue.limits, count_messages(queue.counts), queue.counts.bytes
+    limits, counts = queue.limits, queue.counts
+    messages = count_messages(counts) - (counts.leased if queue.options.limits_exclude_unacked else 0)
+    size = counts.bytes - counts.excluded_bytes
     # A queue that skips or drops is meant to be full at times, and holds up no publisher.
     rejects = queue.options.overflow in ("", "reject")
     ratios = fill_ratios(messages, limits.messages, size, limits.bytes) if rejects else {}

@@ -12,9 +12,9 @@ def fill_ratios(messages: int, messages_max: int, size_bytes: int, bytes_max: in
     """Return how much of each limit a queue uses, by "messages" and "bytes". At 1 or more, the queue is full.
 
     Args:
-        messages: The messages in the queue, in all states.
+        messages: The messages that count toward its limits (Q-2).
         messages_max: Its limit of messages.
-        size_bytes: The size of all bodies.
+        size_bytes: The size of their bodies.
         bytes_max: Its limit of bytes. If a limit is 0, there is none, and the result has no ratio for it.
     """
     ratios = {"messages": messages / messages_max} if messages_max else {}

@@ -29,7 +29,7 @@ class QueueOptions:
             default=limits.QUEUE_MESSAGES_DEFAULT,
             applies_to_dead_letters=True,
             label="Max messages",
-            description="maximum queue length, including unacked and scheduled messages",
+            description="maximum queue length, including scheduled messages, and by default unacked ones",
         )
     )
     max_bytes: int | None = _option(

@@ -92,6 +92,9 @@ def _check_sums(queue: Queue) -> None:
     """Counters and bytes equal what they count (B-3)."""
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes == queue.bytes, "bytes are exact"
+    excluded = list(queue.leased) if queue.policy.limits_exclude_unacked else []
+    assert queue.excluded == sum(span.count for span in excluded)
+    assert queue.excluded_bytes == sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in excluded)
     assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(messages for _, messages in queue.with_own_sizes())
     counters = queue.counted
     came = counters.published + counters.moved_in

@@ -53,6 +53,7 @@ class QueueStats(Struct, frozen=True):
     declared_policy: QueuePolicy | None = None  # the policy that it was created with, if it has changed since
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
+    excluded_bytes: int = 0  # the part of `bytes` that does not count toward `max_bytes`
 
 
 class Unacked(Struct, frozen=True):
@@ -439,6 +440,7 @@ def _stats(queue: Queue) -> QueueStats:
         declared_policy=queue.declared_policy,
         scheduled=queue.scheduled,
         blocked=queue.blocked,
+        excluded_bytes=queue.excluded_bytes,
     )
 
 

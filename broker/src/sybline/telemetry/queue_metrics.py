@@ -38,6 +38,7 @@ _FILL: Final = Family(
     "sybline_queue_fill_ratio",
     "gauge",
     "Messages or bytes in the queue divided by its limit; 1 means full. For `_other`, the highest of these queues. "
+    "With `limits_exclude_unacked`, unacked messages do not count. "
     "The label `overflow` marks queues that skip or drop messages when they are full.",
 )
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
@@ -166,8 +167,10 @@ def _fill_samples(name: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str
     """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:
-        messages = queue.ready + queue.leased + queue.delayed + queue.parked + queue.scheduled
-        for limit, ratio in fill_ratios(messages, queue.size, queue.bytes, queue.max_bytes).items():
+        leased = 0 if queue.policy.limits_exclude_unacked else queue.leased
+        messages = queue.ready + leased + queue.delayed + queue.parked + queue.scheduled
+        size_bytes = queue.bytes - queue.excluded_bytes
+        for limit, ratio in fill_ratios(messages, queue.size, size_bytes, queue.max_bytes).items():
             key = limit, queue.policy.overflow
             highest[key] = max(ratio, highest.get(key, 0.0))
     for (limit, overflow), ratio in highest.items():

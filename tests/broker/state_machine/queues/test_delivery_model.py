@@ -1,6 +1,7 @@
 """The delivery features against their plain model: any sequence of commands, the same replies and the same contents.
 
-It covers L-10, F-1 to F-12, T-9, D-8 to D-10, R-7, R-8 and A-7. Hypothesis chooses the steps and seeds their details.
+It covers Q-2, L-10, F-1 to F-12, T-9, D-8 to D-10, R-7, R-8 and A-7. Hypothesis chooses the steps and seeds their
+details.
 """
 
 from random import Random
@@ -113,6 +114,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             policy = changed_policy(rng, queue.policy, () if queue.own_dlq else TARGETS)
             if queue.is_dlq:
                 policy = QueuePolicy(message_ttl_ms=policy.message_ttl_ms, retry_delay_ms=policy.retry_delay_ms)
+                policy = replace(policy, limits_exclude_unacked=rng.random() < 0.5)
             elif rng.random() < 0.1:
                 policy = replace(policy, max_priority=1)
             self._apply(c.ConfigureQueue(caller, name, rng.choice((3, 6, 20)), queue.attempts, queue.max_bytes, policy))

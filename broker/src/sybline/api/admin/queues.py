@@ -205,6 +205,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "scheduled": stats.scheduled,
             "blocked": stats.blocked,
             "bytes": stats.bytes,
+            "excluded_bytes": stats.excluded_bytes,
             "consumers": stats.consumers,
             "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
             "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),

@@ -10,7 +10,7 @@ class DeclareQueue(Command, frozen=True, tag=16):
     caller: Caller
     name: str
     routing_key: str
-    size: int  # messages, in every state
+    size: int  # messages
     retry_limit: int
     dead_letter: bool
     max_bytes: int = 0  # 0 means no limit

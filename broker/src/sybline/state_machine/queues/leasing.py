@@ -17,7 +17,7 @@ from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnnounceConsumers, Caller, Checkout, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import requeuing, subscriptions, ttl
+from sybline.state_machine.queues import dead_letters, requeuing, subscriptions, ttl
 from sybline.state_machine.queues.holding import Holding
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
@@ -283,6 +283,8 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
         span = MessageRange(key, messages, size_bytes, entered_s)
         spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     _drop_fresh(queue, plan.fresh)
+    if queue.excludes_leased and queue.owner is not None:
+        dead_letters.watch(state, queue.owner)  # The leases have made room for parked dead letters (D-4).
     return CheckedOut(tuple(_deliveries(queue, spans)))
 
 

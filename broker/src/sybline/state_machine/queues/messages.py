@@ -45,6 +45,9 @@ class QueueMessages(Paged):
     __slots__ = (
         "bytes",
         "delayed",
+        "excluded",
+        "excluded_bytes",
+        "excludes_leased",
         "fresh",
         "holdings",
         "last_key",
@@ -72,6 +75,9 @@ class QueueMessages(Paged):
         self.moves = MoveRecords(self)
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages
+        self.excludes_leased = False
+        # The messages and bytes that do not count toward the limits (Q-2). They are derived, and not checkpointed.
+        self.excluded = self.excluded_bytes = 0
         self.last_key = -1  # largest key ever given
         # Every message is in one of these, in `fresh` of a level, or in the schedule.
         self.range_sets = (*(level.returned for level in self.levels), self.leased, self.delayed, self.parked.spans)
@@ -102,11 +108,16 @@ class QueueMessages(Paged):
 
     @property
     def total(self) -> int:
-        """Messages in every state (Q-2)."""
+        """Messages in every state."""
         busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages
         if self.marked is None:
             return busy + self.fresh.messages + self.returned.messages
         return busy + self.ready + self.scheduled + self.blocked
+
+    @property
+    def usage(self) -> tuple[int, int]:
+        """The messages and bytes that count toward the limits (Q-2)."""
+        return self.total - self.excluded, self.bytes - self.excluded_bytes
 
     def body_bytes(self, key: int, messages: int, size_bytes: int) -> int:
         """Return the bytes of messages of one run, which has this size."""
@@ -201,10 +212,23 @@ class QueueMessages(Paged):
             tables.blocked.add(MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s))
 
     # --- leased ---
+    def exclude_leased(self, *, excludes: bool) -> None:
+        """Set whether leased messages are left out of `usage`, including those that are leased now."""
+        self.excludes_leased = excludes
+        self.excluded = self.excluded_bytes = 0
+        for span in self.leased if excludes else ():
+            self._exclude(span, 1)
+
+    def _exclude(self, span: MessageRange, sign: int) -> None:
+        self.excluded += sign * span.count
+        self.excluded_bytes += sign * self.body_bytes(span.key, span.count, span.size_bytes)
+
     def lease(self, holding: Holding, span: MessageRange) -> None:
         """Add a range that is leased from now on."""
         self.leased.add(span)
         holding.add(span)
+        if self.excludes_leased:
+            self._exclude(span, 1)
 
     def leased_ranges(self, holding: Holding) -> Iterator[MessageRange]:
         """Yield the ranges of a holding in key order. A range may be changed once it was yielded."""
@@ -230,6 +254,8 @@ class QueueMessages(Paged):
     def end_lease(self, part: MessageRange) -> None:
         """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
         self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))
+        if self.excludes_leased:
+            self._exclude(part, -1)
 
     # --- out ---
     def take(self, span: MessageRange) -> None:

@@ -24,6 +24,7 @@ from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
 SKIPPED: Final = "skipped"
+TRIMMED_PER_ENTRY_MAX: Final = 100  # The messages that a queue above its limits drops besides those that it replaces.
 _key = attrgetter("key")
 
 
@@ -65,8 +66,9 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
     """
     config = queue.config
     leaving, leaving_bytes = state.overflowed.get(queue, (0, 0))
-    over_bytes = load.body_bytes - max(0, config.max_bytes - queue.bytes + leaving_bytes) if config.max_bytes else 0
-    return load.messages - max(0, config.size - queue.total + leaving), over_bytes
+    free_bytes = config.max_bytes - queue.bytes + queue.excluded_bytes + leaving_bytes
+    over_bytes = load.body_bytes - max(0, free_bytes) if config.max_bytes else 0
+    return load.messages - max(0, config.size - queue.total + queue.excluded + leaving), over_bytes
 
 
 def accepts(state: State, queue: Queue, load: Load) -> bool:
@@ -153,20 +155,46 @@ def store(
     if queue.policy.overflow == "drop_oldest":
         body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
         over, over_bytes = _excess(state, queue, Load(span.count, body_bytes))
+    last_key = queue.last_key
     storing.store(state, queue, span, own_sizes, marks, due_ms)
+    if over <= 0 and over_bytes <= 0:
+        return
     _drop(state, queue, over, over_bytes)
+    if queue.excludes_leased and last_key // limits.BATCH_MESSAGES_MAX < span.key // limits.BATCH_MESSAGES_MAX:
+        _trim(state, queue, last_key)  # Only for the first messages of a log entry, which bounds the entry's work.
 
 
 def _drop(state: State, queue: Queue, over: int, over_bytes: int) -> None:
     while (over > 0 or over_bytes > 0) and (span := next(_droppable(queue), None)) is not None:
         span.count = _needed(queue, span, over, over_bytes)
-        body_bytes = queue.body_bytes(span.key, span.count, span.size_bytes)
-        over, over_bytes = over - span.count, over_bytes - body_bytes
-        queue.take(span)
-        if not queue.has_dead_letter_target:
-            removal.remove(state, queue, span, OVERFLOW)
-            continue
-        leaving, leaving_bytes = state.overflowed.get(queue, (0, 0))
-        state.overflowed[queue] = leaving + span.count, leaving_bytes + body_bytes
-        span.last_failed_ms = state.now_ms
-        removal.park(state, queue, span, OVERFLOW)
+        over, over_bytes = over - span.count, over_bytes - _drop_range(state, queue, span)
+
+
+def _trim(state: State, queue: Queue, last_key: int) -> None:
+    """Bring a queue that requeues took above its limits back to them, by dropping messages up to `last_key`."""
+    config, (used, used_bytes) = queue.config, queue.usage
+    leaving, leaving_bytes = state.overflowed.get(queue, (0, 0))
+    over = used - leaving - config.size
+    over_bytes = used_bytes - leaving_bytes - config.max_bytes if config.max_bytes else 0
+    left = TRIMMED_PER_ENTRY_MAX
+    while left and (over > 0 or over_bytes > 0):
+        span = next(_droppable(queue), None)
+        if span is None or span.key > last_key:
+            return
+        span.count = min(_needed(queue, span, over, over_bytes), left, last_key + 1 - span.key)
+        left -= span.count
+        over, over_bytes = over - span.count, over_bytes - _drop_range(state, queue, span)
+
+
+def _drop_range(state: State, queue: Queue, span: MessageRange) -> int:
+    """Remove ready messages, or park them as dead letters, and return their bytes."""
+    body_bytes = queue.body_bytes(span.key, span.count, span.size_bytes)
+    queue.take(span)
+    if not queue.has_dead_letter_target:
+        removal.remove(state, queue, span, OVERFLOW)
+        return body_bytes
+    leaving, leaving_bytes = state.overflowed.get(queue, (0, 0))
+    state.overflowed[queue] = leaving + span.count, leaving_bytes + body_bytes
+    span.last_failed_ms = state.now_ms
+    removal.park(state, queue, span, OVERFLOW)
+    return body_bytes

@@ -160,4 +160,5 @@ def _room(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
         return queue.room(size_bytes)
     if not queue.config.max_bytes:
         return queue.room(0)
-    return min(queue.room(0), bisect_right(list(accumulate(own_sizes)), queue.config.max_bytes - queue.bytes))
+    free_bytes = queue.config.max_bytes - queue.bytes + queue.excluded_bytes
+    return min(queue.room(0), bisect_right(list(accumulate(own_sizes)), free_bytes))

@@ -163,10 +163,10 @@ def _fill(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyR
 
 def _full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
     """Return why the queue cannot take one more message besides the load."""
-    config = queue.config
-    if queue.total + load.messages >= config.size:
-        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, queue.total + load.messages, 1))
-    return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes + load.body_bytes, size_bytes))
+    config, (used, used_bytes) = queue.config, queue.usage
+    if used + load.messages >= config.size:
+        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used + load.messages, 1))
+    return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes + load.body_bytes, size_bytes))
 
 
 def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRejected]) -> None:
@@ -238,12 +238,12 @@ def _loads(state: State, command: Enqueue) -> dict[Queue, Load]:
 def _no_room(state: State, queue: Queue, load: Load) -> Rejected | None:
     if overflow.accepts(state, queue, load):
         return None
-    config = queue.config
-    if queue.total + load.messages <= config.size:
-        return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, queue.bytes, load.body_bytes))
+    config, (used, used_bytes) = queue.config, queue.usage
+    if used + load.messages <= config.size:
+        return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes, load.body_bytes))
     if load.messages > config.size and queue.policy.overflow == "reject":
         return Rejected(Reason.BATCH_NEVER_FITS, queue.name, (config.size, load.messages))
-    return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, queue.total, load.messages))
+    return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used, load.messages))
 
 
 def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected) -> Effect:

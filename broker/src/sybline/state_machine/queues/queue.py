@@ -26,7 +26,7 @@ _PageNumbers: TypeAlias = bytes  # a column
 class QueueConfig(Stored, frozen=True):
     """The settings of a queue, from DeclareQueue or ConfigureQueue."""
 
-    size: int  # messages, in every state
+    size: int  # messages (Q-2)
     retry_limit: int  # -1 means no limit and 0 means unset; see `dead_letters.delivery_limit`
     dead_letter: bool
     max_bytes: int  # 0 means no limit
@@ -162,6 +162,7 @@ class Queue(QueueMessages):
         self.changes()
         self.policy = policy
         self.is_plain = policy == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
+        self.exclude_leased(excludes=policy.limits_exclude_unacked)
 
     @property
     def has_dead_letter_target(self) -> bool:
@@ -171,15 +172,17 @@ class Queue(QueueMessages):
     def room(self, size_bytes: int) -> int:
         """Return how many messages of this size fit."""
         config = self.config
-        room = config.size - self.total
+        room = config.size - self.total + self.excluded
         if config.max_bytes and size_bytes:
-            room = min(room, (config.max_bytes - self.bytes) // size_bytes)
+            room = min(room, (config.max_bytes - self.bytes + self.excluded_bytes) // size_bytes)
         return max(0, room)
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether one more message fits."""
         config = self.config
-        return self.total < config.size and (config.max_bytes == 0 or self.bytes + size_bytes <= config.max_bytes)
+        if self.total - self.excluded >= config.size:
+            return False
+        return config.max_bytes == 0 or self.bytes - self.excluded_bytes + size_bytes <= config.max_bytes
 
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
         """Count messages of a publish that found no room."""
@@ -289,6 +292,7 @@ class Queue(QueueMessages):
         queue.holdings = {consumer: Holding(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
             queue.holdings[span.holder].add(span)
+        queue.exclude_leased(excludes=saved.policy.limits_exclude_unacked)
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters
