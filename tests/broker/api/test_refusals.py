@@ -102,6 +102,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "FAILED_PRECONDITION",
         "the option 'max_priority' of queue 'q' is fixed; to change it, create another queue",
     ),
+    Reason.OPTIONS_CHANGED: ("q", (), "ABORTED", "other calls keep changing the options of queue 'q'; try again"),
     Reason.QUEUE_LOCKED: ("q", (), "FAILED_PRECONDITION", "queue 'q' is exclusive to another consumer"),
     Reason.FETCH_NOT_ALLOWED: (
         "q",

@@ -140,6 +140,7 @@ async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fa
         return await propose(command, deadline_s=deadline_s)
 
     monkeypatch.setattr(api.log, "propose", propose_in_version_2)
+    monkeypatch.setattr(type(api.log.machine), "version", 2)
     await broker.create_queue("q", overflow="reject", exclusive=False)
     await broker.update_queue("q", max_messages=5, message_ttl_ms=0)
     async with asyncio.timeout(5):

@@ -293,6 +293,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
     Reason.OPTION_FIXED: _naming_option("the option {1} of queue {0} is fixed; to change it, create another queue"),
+    Reason.OPTIONS_CHANGED: _text("ABORTED", "other calls keep changing the options of queue {0}; try again"),
     Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
     Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only to consume streams"),
     Reason.LIMIT: _limit,

@@ -63,6 +63,7 @@ class Reason(StrEnum):
     SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`
     DELAY_TOO_LONG = "delay_too_long"  # (values: the delay that `deliver_at_ms` means, the limit)
     OPTION_FIXED = "option_fixed"  # (queue; values: field of the policy) it cannot change after creation
+    OPTIONS_CHANGED = "options_changed"  # (queue) its options are no longer the expected ones
     QUEUE_LOCKED = "queue_locked"  # (queue) it is exclusive to another consumer
     FETCH_NOT_ALLOWED = "fetch_not_allowed"  # (queue; values: field of the policy) it serves only subscriptions
     # bounds

@@ -1,7 +1,7 @@
 """Queues, their bindings and access lists: one half of the service sybline.v1.Queues."""
 
 from collections.abc import Iterable
-from typing import Literal
+from typing import Final, Literal
 
 from sybline.api.admin.option_requests import naming_invalid_options, read_creation, read_limits, read_requested
 from sybline.api.admin.paging import paginate_names
@@ -10,7 +10,7 @@ from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiContext
 from sybline.api.declarations import change_limits, change_policy, resolve_limits, resolve_policy
-from sybline.api.error_mapping import forbidden, queue_not_found
+from sybline.api.error_mapping import forbidden, queue_not_found, rejection_error
 from sybline.api.gate import Gate
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.queue_options import LIMITS, QueueOptions
@@ -19,7 +19,10 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.policy import DEFAULT_POLICY
 from sybline.state_machine.read import QueueStats
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
+
+_CONFIGURE_ATTEMPTS_MAX: Final = 20  # Each attempt that fails has lost to a change that succeeded.
 
 
 class QueueAdministration:
@@ -116,13 +119,24 @@ class QueueAdministration:
             raise invalid("options", "options must specify at least one option to change")
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
-        if (queue := self._machine().queue(request.name)) is None:
-            raise queue_not_found(request.name)
+        for _ in range(_CONFIGURE_ATTEMPTS_MAX):  # With the reply, this member has applied the conflicting change too.
+            reply = await self._gate.propose(call, self._merge_options(call, request.name, requested))
+            if not (isinstance(reply, Rejected) and reply.reason is Reason.OPTIONS_CHANGED):
+                break
+        if isinstance(reply, Rejected):
+            raise rejection_error(reply)
+        return pb.ConfigureQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+
+    def _merge_options(self, call: Call, name: str, requested: QueueOptions) -> ConfigureQueue:
+        """Return a command with all options of the queue, which is rejected if another one changes them first."""
+        machine = self._machine()
+        if (queue := machine.queue(name)) is None:
+            raise queue_not_found(name)
         with naming_invalid_options():
             policy = change_policy(requested, queue)
-        limits = change_limits(requested, queue)
-        await self._gate.execute(call, ConfigureQueue(call.caller, request.name, policy=policy, **limits))
-        return pb.ConfigureQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+        can_compare = machine.version >= ConfigureQueue.fields_since["expected"]
+        expected = (queue.size, queue.retry_limit, queue.max_bytes, queue.policy) if can_compare else None
+        return ConfigureQueue(call.caller, name, policy=policy, expected=expected, **change_limits(requested, queue))
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""

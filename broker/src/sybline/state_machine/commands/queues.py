@@ -77,8 +77,10 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     retry_limit: int
     max_bytes: int
     policy: QueuePolicy | None = None  # None keeps the policy.
+    # The size, retry limit, max bytes and policy that the change was derived from. The queue must still have them.
+    expected: tuple[int, int, int, QueuePolicy] | None = None
     since = 2
-    fields_since: ClassVar = {"policy": 3}
+    fields_since: ClassVar = {"policy": 3, "expected": 3}
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):

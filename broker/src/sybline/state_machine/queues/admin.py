@@ -126,6 +126,9 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     queue = state.queues.get(command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    current = queue.config.size, queue.config.retry_limit, queue.config.max_bytes, queue.policy
+    if command.expected not in (None, current):
+        return Rejected(Reason.OPTIONS_CHANGED, queue.name)
     retry_limit = _NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
     config = QueueConfig(command.size, retry_limit, queue.config.dead_letter, command.max_bytes)
     policy = command.policy or queue.policy
