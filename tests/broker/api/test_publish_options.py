@@ -55,10 +55,22 @@ async def test_only_a_frame_that_uses_a_feature_needs_state_version_3(api: Api, 
         (routed_frame(3, b"x", priorities=[256]), 2),  # Its only message is rejected.
         (routed_frame(4, b"x", priorities=[1]), 3),
         (routed_frame(5, b"x", to=[("events", "")]), 3),
-        (frame(6, b""), 3),
+        (routed_frame(6, b""), 3),
     ):
         await publish_frame(client, request)
         assert versions.needed_by(last_frame(api)) == version, request
+
+
+async def test_a_frame_that_is_resent_after_an_upgrade_gets_the_same_rejection_of_its_empty_body(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    request = frame(1, b"", b"stored")
+    with monkeypatch.context() as before_upgrade:
+        before_upgrade.setattr(type(api.log.machine), "version", 2)
+        first = await publish_frame(client, request)
+    assert [each.sequence for each in first.refusals] == [1]
+    assert await publish_frame(client, request) == first
+    assert [body for _, body in await client.fetch("q")] == [b"stored"]
 
 
 async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Client) -> None:

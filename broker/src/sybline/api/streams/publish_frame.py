@@ -17,7 +17,7 @@ from sybline.api.context import ApiContext
 from sybline.api.errors import CallError, strip_traceback
 from sybline.api.streams.publish_options import RowOptions, has_options, read_destinations, read_options
 from sybline.api.validation import check_body_size, check_known_fields, invalid
-from sybline.state_machine.commands import NO_MARKS, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.commands import NO_MARKS, EnqueueRun, Marks
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers
 from sybline.state_machine.labels import split_destinations
 from sybline.state_machine.sizes import OWN_SIZES
@@ -90,8 +90,9 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
     rejected: list[RejectedMessages] = []
     if has_empty or largest > parts.body_bytes_max or options.errors or (headers is not None and headers.errors):
-        # During an upgrade, a client that knows `destinations` gets MEMBERS_TOO_OLD. Others get the error of 0.2.0.
-        allows_empty = bool(request.destinations) or parts.machine().version >= EnqueueFrame.fields_since["marks"]
+        # Release 0.2.0 rejects empty bodies, and a resent frame must get the same rejections after an upgrade (T-2).
+        # So only `destinations` allows them, with which no part of such a frame is stored before state version 3.
+        allows_empty = bool(request.destinations)
         rejected = _find_invalid_messages(first, rows, headers, options.errors, parts.body_bytes_max, allows_empty)
     kept: Sequence[int] = range(len(rows))
     valid = rows
