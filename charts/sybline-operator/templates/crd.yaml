@@ -1209,8 +1209,8 @@ spec:
                   items: {type: string, maxLength: 255, pattern: *name}
                 maxMessages: &messages
                   description: >-
-                    Maximum queue length, including unacked and scheduled messages. Defaults to the cluster setting
-                    queues.messages.
+                    Maximum queue length, including scheduled messages, and by default unacked ones. Defaults to the
+                    cluster setting queues.messages.
                   type: integer
                   format: int64
                   minimum: 1
@@ -1238,6 +1238,9 @@ spec:
                     drop_oldest drops the oldest ready messages. Defaults to reject.
                   type: string
                   enum: [reject, skip, drop_oldest]
+                limitsExcludeUnacked: &excludeUnacked
+                  description: Does not count unacked messages toward maxMessages and maxBytes. Defaults to false.
+                  type: boolean
                 messageTtl: &duration
                   description: >-
                     Time from when a message is first ready until it expires, such as 30s or 7d; at least 50ms. A change
@@ -1302,6 +1305,7 @@ spec:
                         until there is room. drop_oldest deletes the oldest ones.
                       type: string
                       enum: [reject, drop_oldest]
+                    limitsExcludeUnacked: *excludeUnacked
                     messageTtl: {<<: *duration, description: Time until a dead letter expires. By default it never does.}
                     retryDelay: *retryDelay
                     retryDelayMax: *retryDelayMax
