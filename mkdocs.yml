@@ -71,6 +71,7 @@ nav:
       - clients/migration.md
   - Administration:
       - administration.md
+      - rabbitmq-import.md
       - console.md
       - security.md
       - tls.md

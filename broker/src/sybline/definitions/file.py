@@ -31,9 +31,14 @@ FILE_BYTES_MAX: Final = 16 * limits.MIB
 FILE_VALUES_MAX: Final = 600_000  # enough for as many queues, bindings and users as a cluster may have
 _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
+_RABBITMQ_KEYS: Final = frozenset({"rabbit_version", "rabbitmq_version", "vhosts"})
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 ReadFile = Callable[[str], bytes]  # returns the content of a password file, or raises InvalidDefinitions
+
+
+class RabbitExportError(InvalidDefinitions):
+    """A file is a RabbitMQ export, which `sybline.definitions.rabbitmq` reads."""
 
 
 def read_bytes(path: Path) -> bytes:
@@ -47,6 +52,12 @@ def read_bytes(path: Path) -> bytes:
             return file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise InvalidDefinitions(f"{path}: {error.strerror}") from error
+
+
+def check_size(where: str, raw: bytes) -> None:
+    """Raise InvalidDefinitions if a file is too large."""
+    if len(raw) > FILE_BYTES_MAX:
+        raise InvalidDefinitions(f"{where}: larger than {FILE_BYTES_MAX} bytes")
 
 
 def parse_definitions(path: Path, raw: bytes) -> Definitions:
@@ -64,8 +75,7 @@ def parse_text(where: str, raw: bytes, read_file: ReadFile) -> Definitions:
     Raises:
         InvalidDefinitions: the text is invalid. The message begins with `where`.
     """
-    if len(raw) > FILE_BYTES_MAX:
-        raise InvalidDefinitions(f"{where}: larger than {FILE_BYTES_MAX} bytes")
+    check_size(where, raw)
     try:
         document = read_json_or_yaml(raw, where, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
@@ -75,6 +85,10 @@ def parse_text(where: str, raw: bytes, read_file: ReadFile) -> Definitions:
 
 def read_document(where: str, document: Document, read_file: ReadFile) -> Definitions:
     """Like `parse_text`, for a text that is parsed already."""
+    if isinstance(document.value, dict) and not _RABBITMQ_KEYS.isdisjoint(document.value):
+        raise RabbitExportError(
+            f"{where}: is a RabbitMQ export; use `sybline definitions import`, with --dry-run to see the changes first"
+        )
     sections = _Entry(where, document, (), document.value).as_fields(SECTIONS)
 
     def named(section: str) -> Iterator[tuple[str, _Entry]]:
@@ -100,7 +114,7 @@ def read_password(path: Path, user: str, file: str) -> str:
         InvalidDefinitions: there is none, or it cannot be read.
     """
     try:
-        return _decode_password(file, read_password_file(path.parent / file))
+        return decode_password(file, read_password_file(path.parent / file))
     except InvalidDefinitions as error:
         raise InvalidDefinitions(f"{path}: users: {user}: {error}") from error
 
@@ -274,12 +288,13 @@ def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:
     if "\0" in file:
         raise entry.error("password_file must not contain a NUL character")
     try:
-        return {**user, "password": _decode_password(file, read_file(file))}
+        return {**user, "password": decode_password(file, read_file(file))}
     except InvalidDefinitions as error:
         raise entry.error(str(error)) from error
 
 
-def _decode_password(file: str, raw: bytes) -> str:
+def decode_password(file: str, raw: bytes) -> str:
+    """Return the password in the content of a password file, or raise InvalidDefinitions."""
     try:
         password = trim(raw.decode())
     except UnicodeDecodeError:

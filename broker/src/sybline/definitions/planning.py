@@ -46,8 +46,14 @@ async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_d
     Raises:
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
+    return await plan_from(call, await fetch_definitions(call), wanted, delete=delete, is_dry_run=is_dry_run)
+
+
+async def plan_from(
+    call: Calling, current: Definitions, wanted: Definitions, *, delete: bool, is_dry_run: bool
+) -> ChangePlan:
+    """Like `plan_changes`, for a caller that has fetched the cluster's definitions."""
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-    current = await fetch_definitions(call)
     plan = compare(current, wanted, delete=delete, caller=me.username)
     await dry_run_changes(current, plan.changes, caller=None if is_dry_run else me.username)
     return plan

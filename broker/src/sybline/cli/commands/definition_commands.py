@@ -2,16 +2,19 @@
 
 import sys
 from argparse import Namespace
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from textwrap import indent
 from typing import Any, Final
 
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
+from sybline.client.listing import Calling
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
+from sybline.definitions.rabbitmq.conversion import plan_import
+from sybline.definitions.rabbitmq.omissions import Omission, describe_omissions
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
@@ -24,8 +27,13 @@ async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Return the changes that `apply` would make, with exit status 1 if there are any."""
-    changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
+    """Return the changes that `apply` or `import` would make, with exit status 1 if there are any."""
+    if arguments.export is None:
+        changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
+    else:
+        changes, omissions = await _plan_import(client, arguments, {}, is_dry_run=True)
+        if omissions:
+            print(describe_omissions(omissions), file=sys.stderr)
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
 
 
@@ -42,23 +50,60 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
     if unconfirmed and not arguments.yes:
         raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
+    await _make(client, arguments, changes)
+    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
+
+
+async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the omissions."""
+    changes, omissions = await _plan_import(client, arguments, arguments.given, is_dry_run=arguments.dry_run)
+    if not arguments.dry_run:
+        await _make(client, arguments, changes)
+    data = {
+        "vhost": arguments.export.vhost,
+        "dry_run": arguments.dry_run,
+        "changes": [change.text for change in changes],
+        "omissions": [{"item": each.item, "partial": each.is_partial, "reason": each.reason} for each in omissions],
+    }
+    parts = (
+        _list(changes) or "nothing to change",
+        describe_omissions(omissions),
+        "This was a dry run; nothing was changed." if arguments.dry_run else "",
+    )
+    return CommandResult(data, "\n\n".join(filter(None, parts)))
+
+
+async def _make(client: MemberClient, arguments: Namespace, changes: list[Change]) -> None:
     for number, change in enumerate(changes):
         client.extend(arguments.timeout)
         try:
             await client.call_with_retries(change.method, change.request)
         except CommandFailed as error:
-            made = f"{number} of {len(changes)} changes were made; apply the file again for the rest"
+            made = f"{number} of {len(changes)} changes were made; {arguments.action} the file again for the rest"
             raise CommandFailed(f"{change.action}: {error}; {made}") from error
-    return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
 
 
-async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
+def _calling(client: MemberClient, arguments: Namespace) -> Calling:
     async def call(method: str, request: Any) -> Any:
         client.extend(arguments.timeout)
         return await client.call(method, request)
 
+    return call
+
+
+async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
+    call = _calling(client, arguments)
     try:
         return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
+    except InvalidDefinitions as error:
+        raise UsageError(str(error)) from error
+
+
+async def _plan_import(
+    client: MemberClient, arguments: Namespace, passwords: Mapping[str, str], *, is_dry_run: bool
+) -> tuple[list[Change], list[Omission]]:
+    try:
+        return await plan_import(_calling(client, arguments), arguments.export, passwords, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 
@@ -84,5 +129,5 @@ def _list(changes: list[Change]) -> str:
     return "\n".join(change.text for change in changes)
 
 
-COMMANDS: Final = {"export": export, "diff": diff, "apply": apply}
+COMMANDS: Final = {"export": export, "diff": diff, "apply": apply, "import": import_export}
 PREVIEWS: Final = {"apply": preview_apply}

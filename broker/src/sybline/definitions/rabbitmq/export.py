@@ -1,0 +1,314 @@
+"""Reads a RabbitMQ definitions export, checks its types, and selects one virtual host.
+
+An export has the whole broker or one virtual host. In the latter, the entries do not name their virtual host. No error
+or omission quotes the value of a parameter, because shovels and federation have passwords in their URIs.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Literal, TypeVar
+
+import msgspec
+
+from sybline.definitions.file import FILE_VALUES_MAX, check_size
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.rabbitmq.omissions import Omission
+from sybline.documents.document import Document, DocumentError
+from sybline.documents.json_reader import read_json
+
+_DEFAULT_VHOST: Final = "/"
+_TABLES: Final = ("arguments", "definition", "metadata", "limits", "value")
+# What describes the file or a virtual host, and has no effect on clients.
+_DESCRIPTIONS: Final = frozenset(
+    {
+        "rabbit_version",
+        "rabbitmq_version",
+        "product_name",
+        "product_version",
+        "rabbitmq_definition_format",
+        "original_cluster_name",
+        "original_vhost_name",
+        "explanation",
+        "description",
+    }
+)
+
+
+class _Named(msgspec.Struct, kw_only=True):
+    name: str
+
+
+class _InVhost(msgspec.Struct, kw_only=True):
+    vhost: str | None = None
+
+
+class RabbitQueue(_InVhost, kw_only=True):
+    """An entry of `queues`."""
+
+    name: str
+    type: str = ""
+    durable: bool = True
+    auto_delete: bool = False
+    arguments: dict[str, Any] = {}
+
+
+class RabbitExchange(_InVhost, kw_only=True):
+    """An entry of `exchanges`."""
+
+    name: str
+    type: str
+    durable: bool = True
+    auto_delete: bool = False
+    internal: bool = False
+    arguments: dict[str, Any] = {}
+
+
+class RabbitBinding(_InVhost, kw_only=True):
+    """An entry of `bindings`."""
+
+    source: str
+    destination: str
+    destination_type: Literal["queue", "exchange"]
+    routing_key: str = ""
+    arguments: dict[str, Any] = {}
+
+
+class RabbitPolicy(_InVhost, kw_only=True):
+    """An entry of `policies`, or an operator policy."""
+
+    name: str
+    pattern: str
+    definition: dict[str, Any]
+    priority: int = 0
+    apply_to: Literal["all", "exchanges", "queues", "classic_queues", "quorum_queues", "streams"] = msgspec.field(
+        default="all", name="apply-to"
+    )
+
+
+class RabbitUser(_Named, kw_only=True):
+    """An entry of `users`."""
+
+    tags: list[str] | str = []  # separated by commas before RabbitMQ 3.9
+    limits: dict[str, Any] = {}
+    password: str = ""  # only in files that people write
+    password_hash: str = ""
+    hashing_algorithm: str = ""
+
+
+class RabbitPermission(_InVhost, kw_only=True):
+    """An entry of `permissions`."""
+
+    user: str
+    configure: str
+    write: str
+    read: str
+
+
+class RabbitTopicPermission(_InVhost, kw_only=True):
+    """An entry of `topic_permissions`."""
+
+    user: str
+    exchange: str
+    write: str
+    read: str
+
+
+class _Parameter(_InVhost, kw_only=True):
+    name: str
+    component: str = ""  # a global parameter has none
+    value: Any = None
+
+
+class _Vhost(_Named, kw_only=True):
+    default_queue_type: str = ""
+    metadata: dict[str, Any] = {}
+    limits: dict[str, Any] = {}
+    description: str = ""
+    tags: list[str] | str = []
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class RabbitExport:
+    """One virtual host of an export, and all users."""
+
+    vhost: str
+    default_queue_type: str
+    is_before_4: bool  # False if the file names no version
+    queues: list[RabbitQueue]
+    exchanges: list[RabbitExchange]
+    bindings: list[RabbitBinding]
+    policies: list[RabbitPolicy]
+    operator_policies: list[RabbitPolicy]
+    users: list[RabbitUser]
+    permissions: list[RabbitPermission]
+    topic_permissions: list[RabbitTopicPermission]
+    omissions: list[Omission]  # the rest of the file
+
+
+_Entry = TypeVar("_Entry", bound=msgspec.Struct)
+_Scoped = TypeVar("_Scoped", bound=_InVhost)
+
+
+def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
+    """Return a virtual host of the export. Without `vhost`, that is `/`, or else the only one with queues.
+
+    Raises:
+        InvalidDefinitions: the text is no export, or has no such virtual host. The message begins with `where`.
+    """
+    check_size(where, raw)
+    try:
+        reader = _Reader(where, read_json(raw, values_max=FILE_VALUES_MAX))
+    except DocumentError as error:
+        raise InvalidDefinitions(f"{error.describe(where)}; expected a RabbitMQ definitions export in JSON") from error
+    return reader.read(vhost)
+
+
+def _normalise(entry: Any) -> Any:
+    """Return an entry without its nulls, and with tables that Erlang wrote as lists of pairs as mappings."""
+    if not isinstance(entry, dict):
+        return entry
+    return {
+        key: dict(value) if key in _TABLES and _is_pairs(value) else value
+        for key, value in entry.items()
+        if value is not None
+    }
+
+
+def _is_pairs(value: object) -> bool:
+    return isinstance(value, list) and all(
+        isinstance(pair, list) and len(pair) == 2 and isinstance(pair[0], str) for pair in value
+    )
+
+
+class _Reader:
+    """Reads the sections of one export, and keeps track of what it has not read."""
+
+    def __init__(self, where: str, document: Document) -> None:
+        self._where = where
+        self._document = document
+        self._root: dict[str, Any] = _normalise(document.value)
+        self._omissions: list[Omission] = []
+        self._read_keys = {*_DESCRIPTIONS, "metadata", "limits"}
+        if not isinstance(self._root, dict) or not any(
+            isinstance(self._root.get(key), list) for key in ("queues", "exchanges", "bindings", "users", "vhosts")
+        ):
+            raise InvalidDefinitions(
+                f"{where}: not a RabbitMQ definitions export, which has lists such as `queues`; create one with "
+                "`rabbitmqctl export_definitions`, or use `sybline definitions apply` for a Sybline file"
+            )
+
+    def read(self, wanted: str | None) -> RabbitExport:
+        queues, exchanges = self._list("queues", RabbitQueue), self._list("exchanges", RabbitExchange)
+        bindings, policies = self._list("bindings", RabbitBinding), self._list("policies", RabbitPolicy)
+        permissions = self._list("permissions", RabbitPermission)
+        topic_permissions = self._list("topic_permissions", RabbitTopicPermission)
+        parameters, users = self._list("parameters", _Parameter), self._list("users", RabbitUser)
+        vhosts = {each.name: each for each in self._list("vhosts", _Vhost)}
+        scoped = (*queues, *exchanges, *bindings, *policies, *permissions, *topic_permissions, *parameters)
+        if not vhosts and all(each.vhost is None for each in scoped):
+            name = self._root.get("original_vhost_name") or wanted or _DEFAULT_VHOST
+            described = {"name": name, **{key: self._root.get(key) for key in ("metadata", "limits")}}
+            vhosts[name] = self._convert(described, _Vhost, ("metadata",))
+        unnamed = next(iter(vhosts)) if len(vhosts) == 1 else _DEFAULT_VHOST
+        for each in scoped:
+            each.vhost = unnamed if each.vhost is None else each.vhost
+            if each.vhost not in vhosts:
+                vhosts[each.vhost] = _Vhost(name=each.vhost)
+        vhost = self._choose(vhosts, {each.vhost for each in queues}, wanted)
+
+        def select(entries: list[_Scoped]) -> list[_Scoped]:
+            return [each for each in entries if each.vhost == vhost.name]
+
+        operator_policies = [
+            self._read_operator_policy(each, number)
+            for number, each in enumerate(parameters)
+            if each.component == "operator_policy" and each.vhost == vhost.name
+        ]
+        self._omissions += _omit_vhosts(vhost, vhosts)
+        self._omissions += _omit_parameters(vhost, select(parameters), self._list("global_parameters", _Parameter))
+        for key in (key for key in self._root if key not in self._read_keys):
+            self._omissions.append(Omission(f"section {key}", "it is unknown; check its spelling"))
+        version = str(self._root.get("rabbitmq_version") or self._root.get("rabbit_version"))
+        return RabbitExport(
+            vhost=vhost.name,
+            default_queue_type=vhost.default_queue_type or str(vhost.metadata.get("default_queue_type") or ""),
+            is_before_4=version.startswith(("2.", "3.")),
+            queues=select(queues),
+            exchanges=select(exchanges),
+            bindings=select(bindings),
+            policies=select(policies),
+            operator_policies=operator_policies,
+            users=users,
+            permissions=select(permissions),
+            topic_permissions=select(topic_permissions),
+            omissions=self._omissions,
+        )
+
+    def _list(self, section: str, kind: type[_Entry]) -> list[_Entry]:
+        self._read_keys.add(section)
+        entries = self._root.get(section, [])
+        if not isinstance(entries, list):
+            raise self._error((section,), "must be a list")
+        converted = [self._convert(entry, kind, (section, number)) for number, entry in enumerate(entries)]
+        for key in dict.fromkeys(key for entry in entries for key in entry):
+            if key not in kind.__struct_encode_fields__:
+                self._omissions.append(Omission(f"field {key} in {section}", "it is unknown; check its spelling"))
+        return converted
+
+    def _convert(self, entry: Any, kind: type[_Entry], path: tuple[str | int, ...]) -> _Entry:
+        try:
+            return msgspec.convert(_normalise(entry), kind, strict=False)  # RabbitMQ also reads "true" as true
+        except msgspec.ValidationError as error:
+            text = str(error).replace(" - at `$.", " in `").replace("`_Float`", "`float`")
+            raise self._error(path, text[0].lower() + text[1:]) from error
+
+    def _error(self, path: tuple[str | int, ...], reason: str) -> InvalidDefinitions:
+        line = self._document.find_line(path)
+        place = self._where if line is None else f"{self._where} line {line}"
+        # An export is often a single line, so the number of the entry is needed too.
+        return InvalidDefinitions(f"{place}: {path[0]}{''.join(f'[{each}]' for each in path[1:])}: {reason}")
+
+    def _read_operator_policy(self, parameter: _Parameter, number: int) -> RabbitPolicy:
+        value = parameter.value
+        entry = {**value, "name": parameter.name} if isinstance(value, dict) else value
+        return self._convert(entry, RabbitPolicy, ("parameters", number))
+
+    def _choose(self, vhosts: Mapping[str, _Vhost], with_queues: set[str | None], wanted: str | None) -> _Vhost:
+        if wanted is None:
+            candidates = [name for name in vhosts if name in with_queues] or [*vhosts]
+            if len(candidates) == 1 or _DEFAULT_VHOST in candidates:
+                return vhosts[candidates[0] if len(candidates) == 1 else _DEFAULT_VHOST]
+        elif wanted in vhosts:
+            return vhosts[wanted]
+        problem = "has several virtual hosts" if wanted is None else f"has no virtual host {wanted}"
+        raise InvalidDefinitions(f"{self._where}: {problem}; choose one with --vhost: {', '.join(sorted(vhosts))}")
+
+
+def _omit_vhosts(chosen: _Vhost, vhosts: Mapping[str, _Vhost]) -> Iterator[Omission]:
+    for name in sorted(vhosts.keys() - {chosen.name}):
+        reason = "a cluster has one virtual host; import each of the others into a cluster of its own, with --vhost"
+        yield Omission(f"virtual host {name}, with all its contents", reason)
+    if chosen.name != _DEFAULT_VHOST:
+        reason = "its name is a setting of the members: set amqp.virtual_host to it, unless you have already"
+        yield Omission(f"virtual host {chosen.name}", reason, is_partial=True)
+
+
+def _omit_parameters(vhost: _Vhost, parameters: list[_Parameter], global_ones: list[_Parameter]) -> Iterator[Omission]:
+    if vhost.limits or any(each.component == "vhost-limits" for each in parameters):
+        reason = "the number of queues has a fixed limit; limit connections with the setting amqp.max_connections"
+        yield Omission(f"limits of virtual host {vhost.name}", reason)
+    for each in parameters:
+        if each.component == "shovel":
+            reason = "Sybline has no shovels; run the shovel on a RabbitMQ node, with Sybline's AMQP URL as one end"
+        elif each.component.startswith("federation"):
+            reason = "Sybline has no federation; move the messages with a program that consumes and republishes them"
+        elif each.component in ("operator_policy", "vhost-limits"):
+            continue
+        else:
+            reason = "it configures a RabbitMQ plugin, and Sybline has no plugins"
+        yield Omission(f"{each.component or 'parameter'} {each.name}", reason)
+    for each in global_ones:
+        if each.value not in (None, {}):
+            yield Omission(
+                f"global parameter {each.name}", "it describes the RabbitMQ cluster; Sybline does not need it"
+            )

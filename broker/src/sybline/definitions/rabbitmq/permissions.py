@@ -1,0 +1,167 @@
+"""Converts the permissions of a RabbitMQ user to a role that allows no more than they do.
+
+RabbitMQ has one expression each for `configure`, `write` and `read`, and names the default exchange `amq.default`. A
+role names `QUEUE` for the default exchange and `EXCHANGE/KEY` for the others, so one prefix can cover both. Where that
+would allow too much, the role lists the queues and exchanges of the export by name instead.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+from sybline import limits
+from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
+from sybline.definitions.model import Definition
+from sybline.definitions.rabbitmq.export import RabbitPermission, RabbitTopicPermission
+from sybline.definitions.rabbitmq.expressions import NameSet, compile_expression, translate
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.state_machine.access import destination_entity
+from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
+from sybline.state_machine.commands import Permission
+
+_EVERYTHING: Final = NameSet(prefixes=frozenset({""}))
+
+
+class RoleConverter:
+    """Builds the role of one user. `rights` is the role, and `notes` say where it allows less."""
+
+    def __init__(
+        self,
+        permission: RabbitPermission,
+        topic_permissions: Sequence[RabbitTopicPermission],
+        *,
+        queues: Iterable[str],
+        exchanges: Mapping[str, str],
+        internal: Sequence[str],
+    ) -> None:
+        """`queues` and `exchanges`, with their kinds, are those that the cluster has of the export."""
+        self.rights: Definition = {}
+        self.notes: dict[str, None] = {}
+        self._queues = frozenset(queues)
+        self._exchanges = exchanges
+        configure = self._resolve("configure", permission.configure)
+        write, read = self._resolve("write", permission.write), self._resolve("read", permission.read)
+        # RabbitMQ checks topic permissions only on topic exchanges.
+        topics = [each for each in topic_permissions if exchanges.get(each.exchange, "topic") == "topic"]
+        self._allow((Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK, Action.PURGE_QUEUE), read)
+        self._allow((Action.DELETE_QUEUE,), configure)
+        # CreateQueue also lets a user dead-letter from and to that name.
+        self._allow((Action.CREATE_QUEUE,), configure & write & read)
+        if not configure <= write & read:
+            self._note("it may create only the queues and exchanges that it may also write and read")
+        keys = {each.exchange: each.write for each in topics if each.exchange not in internal}
+        self._allow_publishing(write, self._restrict("write", keys), internal)
+        self._allow_binding(write, read, self._restrict("read", {each.exchange: each.read for each in topics}))
+
+    def _note(self, restriction: str) -> None:
+        self.notes[f"{restriction}; add what it needs with a role of your own"] = None
+
+    def _resolve(self, what: str, expression: str) -> NameSet:
+        """Return the names of queues and exchanges that an expression matches, as far as they can be listed."""
+        found, is_exact = (_EVERYTHING, True) if expression in (".+", "^.+", "^.+$") else translate(expression)
+        if not is_exact:
+            pattern = compile_expression(expression)
+            known = (*self._queues, *self._exchanges, BY_QUEUE_NAME)
+            found = found.with_names(name for name in known if pattern and pattern.search(name.encode()))
+            effect = "may miss later queues and exchanges" if pattern else "cannot be read, so it allows nothing"
+            self._note(f"its {what} expression {expression} is not a list of names and prefixes, and {effect}")
+        return NameSet(found.names - {""}, found.prefixes)
+
+    def _restrict(self, what: str, expressions: Mapping[str, str]) -> dict[str, NameSet]:
+        """Return the routing keys that topic permissions leave, for each exchange on which they exclude any."""
+        restricted = {}
+        for exchange, expression in expressions.items():
+            keys, is_exact = translate(expression)
+            if not keys.covers(""):
+                restricted[exchange] = keys
+            if not is_exact:
+                self._note(
+                    f"its topic permission to {what} {expression} on {exchange} is not a list of keys and prefixes, so "
+                    f"it allows fewer keys, or none"
+                )
+        return restricted
+
+    def _allow_publishing(self, write: NameSet, restricted: Mapping[str, NameSet], internal: Iterable[str]) -> None:
+        reaches_queues = BY_QUEUE_NAME in write
+        allowed = self._name_keys("publish to", write, _EVERYTHING if reaches_queues else NameSet(), restricted)
+        denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers(key := f"{name}/")))
+        if not reaches_queues:
+            denied = denied.with_names(name for name in self._queues if name in allowed)  # such as `events/failed`
+        elif not allowed.covers(""):
+            allowed = allowed.with_names(name for name in self._queues if "/" not in name)
+            self._note(
+                "through the default exchange, it may publish only to the imported queues without / in their names"
+            )
+        self._allow(KEY_ACTIONS, allowed, denied)
+
+    def _allow_binding(self, write: NameSet, read: NameSet, restricted: Mapping[str, NameSet]) -> None:
+        """One permission has destinations, sources and the routing keys of queues, so a name must be safe as each."""
+        both = write & read
+        destinations = self._spare(both, restricted)
+        if destinations != both:
+            destinations = destinations.with_names(name for name in (*self._queues, *self._exchanges) if name in both)
+        if read and not write <= destinations.with_names([BY_QUEUE_NAME]):
+            self._note("it may bind only the queues and exchanges that it may both write and read")
+        if destinations and (sources := self._name_keys("bind to", read, both, restricted)):
+            names = (name for name in destinations.names if "/" not in name or name in sources)
+            allowed = NameSet(sources.names.union(names), sources.prefixes | destinations.prefixes)
+            denied = NameSet(frozenset(name for name in self._queues if name in allowed and name not in both))
+            self._allow((Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY), allowed, denied)
+
+    def _name_keys(self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]) -> NameSet:
+        """Return the routing keys of these exchanges as a role names them. Only `safe` prefixes can stay prefixes."""
+        kept = frozenset(filter(safe.covers, self._spare(exchanges, restricted).prefixes))
+        if kept != exchanges.prefixes:
+            self._note(f"it may {verb} the imported exchanges that it matches, but not later ones")
+        names, prefixes = set(), set(kept)
+        listed = (name for name in exchanges.names if name not in self._queues and name != BY_QUEUE_NAME)
+        for exchange in (name for name in (*self._exchanges, *listed) if name in exchanges and "/" not in name):
+            keys = restricted.get(exchange, _EVERYTHING)
+            names |= {destination_entity(exchange, key) for key in keys.names}
+            prefixes |= {destination_entity(exchange, key) for key in keys.prefixes}
+        return NameSet(frozenset(names), frozenset(prefixes))
+
+    @staticmethod
+    def _spare(names: NameSet, restricted: Iterable[str]) -> NameSet:
+        """Return the set without the prefixes that would cover keys of these exchanges, or that have a slash."""
+        prefixes = (
+            prefix
+            for prefix in names.prefixes
+            if "/" not in prefix and not any(exchange.startswith(prefix) for exchange in restricted)
+        )
+        return NameSet(names.names, frozenset(prefixes))
+
+    def _allow(self, actions: Iterable[Action], allowed: NameSet, denied: NameSet | None = None) -> None:
+        right = {"allow": self._spell(allowed)}
+        if denied:
+            right["deny"] = self._spell(denied)
+            if len(right["deny"]) < len(_reduce(denied)):
+                return  # Without that deny, the allow would be too wide.
+        if right["allow"]:
+            self.rights |= dict.fromkeys((action.value for action in actions), right)
+
+    def _spell(self, names: NameSet) -> list[str]:
+        """Return the entities of a permission, without those that a role would read as something else."""
+        entities = []
+        for text, suffix in _reduce(names):
+            if not text.endswith(ANY) and _is_entity(text + suffix):
+                entities.append(text + suffix)
+            else:
+                self._note(f"a role cannot name {text}{suffix}, so the permissions on it are left out")
+        return entities
+
+
+def _reduce(names: NameSet) -> list[tuple[str, str]]:
+    """Return the names and prefixes that no shorter prefix covers, each with its suffix in a role."""
+    prefixes = (each for each in names.prefixes if not (each and names.covers(each[:-1])))
+    whole = (name for name in names.names if not names.covers(name))
+    return sorted([*((name, "") for name in whole), *((prefix, ANY) for prefix in prefixes)])
+
+
+@lru_cache(maxsize=limits.QUEUES_MAX)  # Many users list the same queues.
+def _is_entity(entity: str) -> bool:
+    permission = Permission(Action.GET_MESSAGES.value, (entity,), ())
+    try:
+        return parse_role_document(write_role_document("role", [permission])).permissions == (permission,)
+    except BadRoleDocument:
+        return False

@@ -1,0 +1,58 @@
+"""`sybline definitions import`, with an export that RabbitMQ wrote."""
+
+import json
+from pathlib import Path
+
+import pytest
+import yaml
+
+import sybline
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.rabbitmq_exports import WHOLE_BROKER
+
+pytestmark = pytest.mark.slow
+
+
+async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "shop").write_text("secret\r\n")
+    status, printed = await typed(f"definitions import {WHOLE_BROKER} --passwords {tmp_path}")
+    assert status == 0, printed
+    assert "create queue orders\n" in printed
+    assert "Not imported:" in printed
+    assert "  queue clicks\n      invalid arg 'x-queue-type': streams are not supported" in printed
+    async with sybline.connect(f"sybline://shop:secret@{api.address}") as broker:
+        await broker.publish("orders.created", b"one", exchange="events")
+        with pytest.raises(sybline.PublishError, match="does not have permission"):
+            await broker.publish("users.created", b"two", exchange="events")
+        async with broker.consume("orders") as orders:
+            assert (await orders.receive()).body == b"one"
+    again = json.loads((await typed(f"definitions import {WHOLE_BROKER} --output json"))[1])
+    assert again["changes"] == []
+    assert not [each for each in again["omissions"] if "the cluster has" in each["reason"]]
+    assert (await typed(f"definitions diff {WHOLE_BROKER}"))[0] == 0
+
+
+async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
+    status, printed = await typed(f"definitions import {WHOLE_BROKER} --vhost staging --dry-run --output json")
+    result = json.loads(printed)
+    assert (status, result["vhost"], result["changes"]) == (0, "staging", ["create queue jobs"])
+    assert {"item": "virtual host staging", "partial": True}.items() <= result["omissions"][-2].items()
+    status, printed = await typed(f"definitions diff {WHOLE_BROKER} --vhost staging")
+    assert (status, printed.splitlines()[:2]) == (1, ["create queue jobs", "Not imported:"])
+    assert yaml.safe_load((await typed("definitions export"))[1])["queues"] == {}
+
+
+async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:
+    (own := tmp_path / "own.json").write_text('{"queues": {"a": {}}}')
+    for line, advice in (
+        (f"apply {WHOLE_BROKER}", "use `sybline definitions import`"),
+        (f"diff {WHOLE_BROKER} --delete", "use `sybline definitions import`"),
+        (f"diff {own} --vhost a", "--vhost is for RabbitMQ exports"),
+        (f"import {own}", "use `sybline definitions apply`"),
+        (f"import {WHOLE_BROKER} --vhost prod", "choose one with --vhost: /, staging"),
+        (f"import {WHOLE_BROKER} --passwords {tmp_path}", "no file there is named exactly like a user"),
+        (f"import {WHOLE_BROKER} --passwords {tmp_path}/none", "No such file"),
+    ):
+        status, printed = await typed(f"definitions {line}")
+        assert (status, advice in printed) == (2, True), printed

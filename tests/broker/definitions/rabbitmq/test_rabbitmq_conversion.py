@@ -1,0 +1,222 @@
+"""A RabbitMQ export becomes queues, exchanges and bindings, and a list of the rest."""
+
+import json
+from codecs import BOM_UTF8
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from sybline import limits
+from sybline.definitions.model import InvalidDefinitions
+from tests.support.rabbitmq_exports import EMPTY, ONE_VHOST, WHOLE_BROKER, imported
+
+NO_LIMITS = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 0}
+
+
+def policy(name: str, definition: dict[str, Any], **more: Any) -> dict[str, Any]:
+    return {"name": name, "pattern": "^q", "definition": definition, **more}
+
+
+def binding(source: str, key: str = "", destination: str = "q", kind: str = "queue") -> dict[str, Any]:
+    return {"source": source, "routing_key": key, "destination": destination, "destination_type": kind}
+
+
+def test_a_real_export_is_converted() -> None:
+    wanted, _ = imported(WHOLE_BROKER.read_bytes())
+    counts_ready = {"limits_exclude_unacked": True}
+    assert wanted.queues == {
+        "orders": NO_LIMITS | {"deliveries": 21, "dead_letter_exchange": "dead"},
+        "orders.failed": NO_LIMITS,
+        "transient": NO_LIMITS,
+        "retry": NO_LIMITS | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
+        "cache.prices": NO_LIMITS
+        | counts_ready
+        | {"messages": 2000, "overflow": "drop_oldest", "message_ttl_ms": 60000},
+        "mail": NO_LIMITS
+        | counts_ready
+        | {"messages": 1000, "overflow": "skip", "max_priority": 5, "single_active_consumer": True},
+    }
+    assert wanted.exchanges == {
+        "audit": {"kind": "direct", "bindings": [{"routing_key": "orders.paid", "queue": "mail"}]},
+        "dead": {"kind": "fanout", "bindings": [{"queue": "orders.failed"}]},
+        "amq.topic": {"kind": "topic", "bindings": [{"routing_key": "prices.*", "queue": "cache.prices"}]},
+        "events": {
+            "kind": "topic",
+            "alternate": "unrouted",
+            "bindings": [
+                {"routing_key": "orders.paid", "exchange": "audit"},
+                {"routing_key": "orders.#", "queue": "orders"},
+            ],
+        },
+    }
+
+
+def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> None:
+    _, reasons = imported(WHOLE_BROKER.read_bytes())
+    expected = {
+        "queue a,b": "must not contain ','",
+        "queue clicks": "streams",
+        "queue scratch": "temporary",
+        "queue transient": "durable here",
+        "queue cache.prices": "x-message-ttl stays 60000",
+        "exchange amq.rabbitmq.log": "belongs to RabbitMQ",
+        "exchange audit": "not auto-delete",
+        "exchange by-header": "topic exchange",
+        "exchange shards": "direct exchange",
+        "exchange events": "alternate exchange unrouted is not in the export",
+        "binding of queue clicks to events with the key #": "queue is not imported",
+        "binding of queue mail to by-header": "by-header is not imported",
+        "policy caches": "merged",
+        "policy federated": "no federation",
+        "operator policy cap": "merged",
+        "user guest": "localhost",
+        "user grafana": "monitoring",
+        "user shop": "set-password",
+        "virtual host staging, with all its contents": "--vhost",
+        "limits of virtual host /": "amqp.max_connections",
+        "shovel drain": "no shovels",
+        "federation-upstream west": "no federation",
+        "global parameter cluster_name": "does not need it",
+    }
+    assert reasons.keys() == expected.keys()
+    assert {item: reasons[item] for item, part in expected.items() if part not in reasons[item]} == {}
+    assert "guest:guest" not in str(reasons)
+
+
+def test_the_export_of_one_virtual_host_gives_the_same_queues_and_exchanges() -> None:
+    (whole, _), (one, reasons) = imported(WHOLE_BROKER.read_bytes()), imported(ONE_VHOST.read_bytes())
+    assert one.exchanges.pop("unrouted")["kind"] == "fanout", "rabbitmqctl leaves out internal exchanges"
+    assert (one.queues, one.exchanges, one.users) == (whole.queues, whole.exchanges, {})
+    assert not [item for item in reasons if item.startswith(("section", "field"))]
+
+
+def test_an_export_that_an_editor_on_windows_saved_is_the_same() -> None:
+    raw = WHOLE_BROKER.read_bytes()
+    saved = BOM_UTF8 + json.dumps(json.loads(raw), indent="\t").replace("\n", "\r\n").encode()
+    assert imported(saved)[0].queues == imported(raw)[0].queues
+
+
+def test_another_virtual_host_can_be_chosen() -> None:
+    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), vhost="staging")
+    assert (wanted.queues, wanted.exchanges, wanted.users) == ({"jobs": NO_LIMITS | {"deliveries": 21}}, {}, {})
+    assert "amqp.virtual_host" in reasons["virtual host staging"]
+    assert "no permissions in this virtual host" in reasons["user shop"]
+
+
+def test_the_only_virtual_host_with_queues_is_the_default() -> None:
+    assert [*imported({"vhosts": [{"name": "/"}], "queues": [{"name": "q", "vhost": "a"}]})[0].queues] == ["q"]
+
+
+@pytest.mark.parametrize(
+    ("export", "vhost", "error"),
+    [
+        (b"", None, "the text is empty"),
+        (b'{"queues": [', None, "line 1, column 13: not valid JSON"),
+        ('{"queues": []}'.encode("utf-16"), None, "save it as UTF-8"),
+        (b"[]", None, "not a RabbitMQ definitions export"),
+        (b'{"queues": {"a": {}}}', None, "use `sybline definitions apply`"),
+        (b'{"queues": [], "users": {}}', None, "users: must be a list"),
+        (
+            b'{"queues": [\n{"name": "a"},\n{"name": 5}]}',
+            None,
+            r"line 3: queues\[1]: expected `str`, got `int` in `name`",
+        ),
+        ({"exchanges": [{"name": "a"}]}, None, "missing required field `type`"),
+        ({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, None, "several virtual hosts.*--vhost: a, b"),
+        ({"original_vhost_name": "a"}, "b", "has no virtual host b"),
+    ],
+)
+def test_an_invalid_export_is_rejected_with_its_place(export: Any, vhost: str | None, error: str) -> None:
+    with pytest.raises(InvalidDefinitions, match=f"^export.json.*{error}"):
+        imported(export, vhost=vhost)
+
+
+@pytest.mark.parametrize(
+    ("kind", "policies", "operator", "expected"),
+    [
+        (
+            "classic",
+            [policy("a", {"expires": 5000}), policy("b", {"message-ttl": 90}, priority=1)],
+            {},
+            {"message_ttl_ms": 90},
+        ),
+        ("classic", [policy("a", {"message-ttl": 90}, pattern="x")], {}, {}),
+        ("classic", [policy("a", {"message-ttl": 90}, **{"apply-to": "quorum_queues"})], {}, {}),
+        # A policy with a key that the type of the queue lacks does not match it.
+        (
+            "classic",
+            [policy("a", {"expires": 5000}), policy("b", {"delivery-limit": 1}, priority=1)],
+            {},
+            {"expires_ms": 5000},
+        ),
+        ("classic", [policy("a", {"message-ttl": 90})], {"message-ttl": 500}, {"message_ttl_ms": 90}),
+        ("classic", [policy("a", {"dead-letter-routing-key": "k"})], {}, {}),
+        ("quorum", [policy("a", {"delivery-limit": 50})], {}, {"deliveries": 51}),
+        ("quorum", [policy("a", {"delivery-limit": -2})], {}, {}),
+        ("quorum", [policy("a", {"delivery-limit": -1})], {"delivery-limit": 3}, {"deliveries": 4}),
+    ],
+)
+def test_policies_are_merged_as_rabbitmq_does(
+    kind: str, policies: list[Any], operator: dict[str, Any], expected: dict[str, Any]
+) -> None:
+    parameter = {"component": "operator_policy", "name": "o", "value": {"pattern": "", "definition": operator}}
+    export = {"queues": [{"name": "q", "type": kind}], "policies": policies, "parameters": [parameter]}
+    assert imported(export)[0].queues == {"q": NO_LIMITS | expected}
+
+
+def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:
+    export = {"vhosts": [{"name": "/", "metadata": {"default_queue_type": "quorum"}}], "queues": [{"name": "q"}]}
+    assert imported(export | {"rabbit_version": "3.13.7"})[0].queues["q"]["deliveries"] == 0
+    assert imported(export | {"rabbit_version": "4.0.1"})[0].queues["q"]["deliveries"] == 21
+
+
+def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy() -> None:
+    exchange = {"name": "q", "type": "x-delayed-message", "arguments": {"x-delayed-type": "topic"}}
+    wanted, _ = imported({"exchanges": [exchange], "policies": [policy("a", {"alternate-exchange": "amq.fanout"})]})
+    assert wanted.exchanges == {"q": {"kind": "topic", "alternate": "amq.fanout", "bindings": []}}
+
+
+@pytest.mark.parametrize(
+    ("sections", "item", "reason"),
+    [
+        ({"queues": [{"name": "q", "arguments": {"x-max-priority": 255}}]}, "queue q", "x-max-priority"),
+        ({"queues": [{"name": "q", "arguments": {"x-message-ttl": "5"}}]}, "queue q", "must be an integer"),
+        ({"queues": [{"name": "q", "arguments": {"x-own": 1}}]}, "queue q", "x-own is left out"),
+        ({"queues": [{"name": "q", "arguments": {"x-consumer-timeout": 9000}}]}, "queue q", "an hour"),
+        ({"queues": [{"name": "q", "argumentz": {}}]}, "field argumentz in queues", "unknown"),
+        ({"bindingz": []}, "section bindingz", "unknown"),
+        ({"exchanges": [{"name": "a/b", "type": "topic"}]}, "exchange a/b", "must not contain '/'"),
+        ({"exchanges": [{"name": "sybline", "type": "topic"}]}, "exchange sybline", "rename"),
+        ({"exchanges": [{"name": "e", "type": "topic", "internal": True}]}, "exchange e", "not internal"),
+        (
+            {"bindings": [binding("amq.topic", "#.a.#.b.#")]},
+            "binding of queue q to amq.topic with the key #.a.#.b.#",
+            "at most 2",
+        ),
+        ({"bindings": [binding("amq.direct", "a,b")]}, "binding of queue q to amq.direct with the key a,b", "','"),
+        ({"bindings": [binding("amq.match")]}, "binding of queue q to amq.match", "not imported"),
+        ({"bindings": [binding("amq.fanout", "", "e", "exchange")]}, "binding of exchange e to amq.fanout", "internal"),
+        ({"policies": [policy("a", {"expires": 5000}, pattern=r"\Qq\E")]}, "policy a", "PCRE"),
+        ({"policies": [policy("a", {"expires": 5000}), policy("b", {"expires": 6000})]}, "queue q", "same priority"),
+        ({"policies": [policy("a", {"ha-mode": "all"})]}, "policy a", "ha-mode is not needed"),
+    ],
+)
+def test_nothing_is_left_out_in_silence(sections: dict[str, Any], item: str, reason: str) -> None:
+    assert reason in imported({"queues": [{"name": "q"}], **sections})[1][item]
+
+
+def test_what_the_cluster_has_stays_as_it_is() -> None:
+    own = {"routing_key": "own", "queue": "q"}
+    current = replace(
+        EMPTY,
+        queues={"q": {"routing_keys": ["k"], **NO_LIMITS, "messages": 5, "consumers": ["ann"]}},
+        exchanges={"e": {"kind": "direct", "bindings": [own]}, "f": {"kind": "fanout", "bindings": []}},
+    )
+    exchanges = [{"name": name, "type": "direct"} for name in "ef"]
+    export = {"queues": [{"name": "q"}], "exchanges": exchanges, "bindings": [binding("e", "new"), binding("f")]}
+    wanted, reasons = imported(export, current)
+    assert wanted.queues == {}
+    assert wanted.exchanges == {"e": {"kind": "direct", "bindings": [own, {"routing_key": "new", "queue": "q"}]}}
+    assert "max_messages is 5" in reasons["queue q"]
+    assert "as a fanout exchange" in reasons["exchange f"]

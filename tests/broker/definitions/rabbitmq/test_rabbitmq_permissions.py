@@ -1,0 +1,162 @@
+"""The role of an imported user allows what its RabbitMQ permissions allow, or less, and says so if it is less."""
+
+import itertools
+import random
+import re
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from sybline.definitions.rabbitmq.expressions import NameSet, compile_expression, translate
+from sybline.state_machine.accounts.roles import Role, grants_of
+from sybline.state_machine.commands import Permission
+from tests.support.rabbitmq_exports import EMPTY, imported
+
+QUEUES = ("shop.q", "orders", "events/x", "a*", "ab")
+EXCHANGES = ("shop.x", "events", "hidden")
+SEED = 36
+
+
+def convert(configure: str, write: str, read: str, **sections: Any) -> tuple[dict[str, Any], str]:
+    wanted, reasons = imported(
+        {
+            "queues": [{"name": name} for name in QUEUES],
+            "exchanges": [{"name": name, "type": "topic"} for name in EXCHANGES],
+            "users": [{"name": "u", "password": "given"}],
+            "permissions": [{"user": "u", "configure": configure, "write": write, "read": read}],
+            **sections,
+        }
+    )
+    return wanted.roles.get("rabbitmq.u", {}), reasons.get("user u", "")
+
+
+@pytest.mark.parametrize(
+    ("expression", "names", "prefixes"),
+    [
+        (".*", [], [""]),
+        ("^.*$", [], [""]),
+        ("", [""], []),
+        ("^orders$", ["orders"], []),
+        (r"^shop\.", [], ["shop."]),
+        ("^shop.*", [], ["shop"]),
+        (r"^(amq\.gen.*|amq\.default)$", ["amq.default"], ["amq.gen"]),
+        ("^(?:a|b)[-_]c?$|^d", None, None),
+        ("^(?:a|b)[_-]c?$|^d", ["a-", "a_", "b-", "b_", "a-c", "a_c", "b-c", "b_c"], ["d"]),
+        ("orders", None, None),
+        ("^a.b$", None, None),
+        ("^(?!secret)", None, None),
+        (r"^a\d", None, None),
+    ],
+)
+def test_an_expression_is_exact_only_as_names_and_prefixes(
+    expression: str, names: list[str] | None, prefixes: list[str]
+) -> None:
+    found, is_exact = translate(expression)
+    assert (found if is_exact else None) == (None if names is None else NameSet(frozenset(names), frozenset(prefixes)))
+
+
+@pytest.mark.slow
+def test_a_translation_never_has_a_name_that_the_expression_lacks() -> None:
+    print(f"seed {SEED}")
+    chance = random.Random(SEED)
+    parts = [
+        "a",
+        "b",
+        "é",
+        ".",
+        r"\.",
+        ".*",
+        "^",
+        "^",
+        "$",
+        "|",
+        "(",
+        ")",
+        "(?:",
+        "?",
+        "*",
+        "+",
+        "[ab]",
+        "[^a]",
+        "[a-c]",
+    ]
+    names = ["".join(each) for size in range(4) for each in itertools.product("ab.é", repeat=size)]
+    exact = 0
+    for _ in range(8_000):
+        expression = "".join(chance.choices(parts, k=chance.randint(1, 6)))
+        if pattern := compile_expression(expression):
+            found, is_exact = translate(expression)
+            allowed = {name for name in names if name in found}
+            matching = {name for name in names if pattern.search(name.encode())}
+            assert allowed == matching if is_exact else allowed <= matching, expression
+            exact += is_exact
+    assert exact > 200
+
+
+@pytest.mark.slow
+def test_no_role_allows_more_than_its_permissions() -> None:
+    expressions = ("", ".*", r"^shop\.", r"^(amq\.default|events)$", "^ev|^ord", r"^a\*$", "s$", "^events/")
+    exchanges = [{"name": name, "type": "topic", "internal": name == "hidden"} for name in EXCHANGES]
+    topic = {"user": "u", "exchange": "events", "write": r"^ok\.", "read": "^ok$"}
+    granted = 0
+    for *texts, topics in itertools.product(expressions[:3], expressions, expressions, ([], [topic])):
+        rights, _ = convert(*texts, exchanges=exchanges, topic_permissions=topics)
+        permissions = (
+            Permission(key, tuple(each["allow"]), tuple(each.get("deny", ()))) for key, each in rights.items()
+        )
+        grants = grants_of([Role("r", "", tuple(permissions))])
+        configure, write, read = (re.compile(text or "^$").search for text in texts)
+        bounds: dict[tuple[str, str], object] = {}
+        for queue in (*QUEUES, "shop.later", "later"):
+            bounds["GetMessages", queue] = read(queue)
+            bounds["DeleteQueue", queue] = configure(queue)
+            bounds["CreateQueue", queue] = configure(queue) and write(queue) and read(queue)
+            bounds["SubmitMessage", queue] = write("amq.default")
+            bounds["AddRoutingKey", queue] = write(queue) and read(queue)
+        for exchange, key in itertools.product((*EXCHANGES, "shop.later", "amq.topic"), ("ok", "ok.1", "no")):
+            is_free = exchange != "events" or not topics
+            may_write = write(exchange) and exchange != "hidden"
+            bounds["SubmitMessage", f"{exchange}/{key}"] = may_write and (is_free or key == "ok.1")
+            bounds["AddRoutingKey", f"{exchange}/{key}"] = read(exchange) and (is_free or key == "ok")
+        for (action, entity), bound in bounds.items():
+            if action in grants and grants[action].permits(entity, with_patterns=True):
+                granted += 1
+                assert bound, (texts, topics, action, entity)
+    assert granted > 3_000
+
+
+def test_full_permissions_cover_all_queues_and_exchanges_and_no_accounts() -> None:
+    rights, reasons = convert(".*", ".*", ".*")
+    assert (reasons, {str(each) for each in rights.values()}) == ("", {"{'allow': ['*']}"})
+    assert {"CreateQueue", "SubmitMessage", "GetMessages", "AddRoutingKey"} <= rights.keys()
+    assert not [action for action in rights if re.search("User|Role|Account|Manage", action)]
+
+
+def test_a_prefix_stays_a_prefix_where_that_is_exact() -> None:
+    rights, reasons = convert(r"^shop\.", r"^shop\.", r"^shop\.")
+    assert rights["GetMessages"] == rights["CreateQueue"] == rights["AddRoutingKey"] == {"allow": ["shop.*"]}
+    assert rights["SubmitMessage"] == {"allow": ["shop.x/*"]}, "it may not use the default exchange"
+    assert "but not later ones" in reasons
+
+
+def test_another_expression_allows_the_imported_names_that_it_matches() -> None:
+    rights, reasons = convert("", "", r"^\w+s$")
+    assert rights["GetMessages"] == {"allow": ["events", "orders"]}
+    assert "may miss later queues" in reasons
+
+
+@pytest.mark.parametrize(("keys", "allowed"), [(r"^eu\.", {"allow": ["events/eu.*"]}), ("^{username}-.*", None)])
+def test_a_topic_permission_narrows_the_routing_keys(keys: str, allowed: object) -> None:
+    topic = {"user": "u", "exchange": "events", "write": keys, "read": ".*"}
+    rights, reasons = convert("", "^events$", "", topic_permissions=[topic])
+    assert (rights.get("SubmitMessage"), "topic permission" in reasons) == (allowed, allowed is None)
+
+
+def test_an_existing_user_keeps_its_roles_and_an_administrator_is_left_alone() -> None:
+    current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}, "ann": {"roles": ["DENY", "clerk"]}})
+    permissions = [{"user": name, "configure": "", "write": "", "read": ".*"} for name in ("root", "ann", "a b")]
+    wanted, reasons = imported({"permissions": permissions}, current)
+    assert wanted.users == {"ann": {"roles": ["DENY", "clerk", "rabbitmq.ann"]}}
+    assert "ROOT" in reasons["user root"]
+    assert "printable ASCII" in reasons["user a b"]

@@ -1,0 +1,25 @@
+"""RabbitMQ definitions exports for tests: two that RabbitMQ 4.2.5 wrote, and small ones built from sections."""
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+from sybline.definitions.model import Definitions
+from sybline.definitions.rabbitmq.conversion import convert
+from sybline.definitions.rabbitmq.export import read_export
+
+WHOLE_BROKER: Final = Path(__file__).resolve().parents[1] / "data/rabbitmq/rabbitmqctl.json"
+ONE_VHOST: Final = WHOLE_BROKER.with_name("management-vhost.json")  # its virtual host `/`, from the management UI
+EMPTY: Final = Definitions({}, {}, {}, {})
+
+
+def imported(
+    export: bytes | dict[str, Any], current: Definitions = EMPTY, vhost: str | None = None
+) -> tuple[Definitions, dict[str, str]]:
+    """Return the definitions of an export, and the reasons of its omissions by item."""
+    raw = export if isinstance(export, bytes) else json.dumps({"queues": [], **export}).encode()
+    wanted, omissions = convert(read_export("export.json", raw, vhost), current, {})
+    reasons: dict[str, str] = {}
+    for each in omissions:
+        reasons[each.item] = f"{reasons.get(each.item, '')}{each.reason}\n"
+    return wanted, reasons
