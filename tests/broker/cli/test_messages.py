@@ -1,6 +1,7 @@
 """`sybline publish` and `sybline consume`: arguments, what is printed, what is repeated, and how it ends."""
 
 import asyncio
+import json
 import os
 import signal
 import socket
@@ -11,6 +12,7 @@ import grpc
 import pytest
 from msgspec import structs
 
+import sybline
 from sybline import limits
 from sybline.cli import member_client
 from sybline.cli.commands.publishing import publish
@@ -97,6 +99,27 @@ async def test_what_is_published_is_consumed_in_order_and_settled(
     assert capfdbinary.readouterr().out == "published: 3\nfirst\nzweite \u00fc\n".encode() + b"any \xff bytes\n"
     assert await run("consume", "orders") == 0
     assert capfdbinary.readouterr().out == b""
+
+
+async def test_json_output_shows_the_exchange_and_the_routing_key(
+    run: Run, api: Api, capfdbinary: pytest.CaptureFixture[bytes]
+) -> None:
+    assert await run("publish", "--create", "orders", *map(str, range(70))) == 0
+    async with sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
+        await broker.create_exchange("events", "topic")
+        await broker.bind("orders", "order.*", exchange="events")
+        await broker.publish("order.paid", b"\xff\n", {"region": "eu"}, exchange="events")
+    capfdbinary.readouterr()
+    assert await run("consume", "orders", "--output", "json", "--peek") == 0
+    peeked = [json.loads(line) for line in capfdbinary.readouterr().out.splitlines()]
+    assert await run("consume", "orders", "--output", "json") == 0
+    *plain, routed = map(json.loads, capfdbinary.readouterr().out.splitlines())
+    assert [each["id"] for each in peeked] == [each["id"] for each in plain[:32]]
+    shown = [(each["exchange"], each["routing_key"], each["body"]) for each in plain]
+    assert shown == [("", "orders", str(number)) for number in range(70)]
+    assert (routed["exchange"], routed["routing_key"], routed["body"]) == ("events", "order.paid", "base64:/wo=")
+    assert routed["headers"]["texts"] == {"region": "eu"}
+    assert api.log.machine.queue("orders").bytes == 0
 
 
 async def test_a_reader_that_has_seen_enough_is_no_error(run: Run, api: Api) -> None:

@@ -103,14 +103,14 @@ class MemberClient:
     async def call(self, method: str, request: Any, *, key: str = "") -> Any:
         """Make one call, with an idempotency key if one is given.
 
-        GetMessages first returns the messages that the session has leased already, because the previous response may
-        have been lost.
+        A fetch first returns the messages that the session has leased already, because the previous response may have
+        been lost.
 
         Raises:
             CallFailed: the call was rejected, or no response arrived in time.
         """
         more = ((IDEMPOTENCY_KEY, key),) if key else ()
-        if method == "GetMessages":
+        if method in ("GetMessages", "Messaging.FetchMessages"):
             more = (*more, REPEATED)
         try:
             return await self._connection.ask(method, request, more=more, ends_s=self._ends_s)

@@ -4,6 +4,7 @@ import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from sybline import limits
 from sybline.api.bodies import BodyReader
 from sybline.api.call import IDEMPOTENCY_KEY, Call
 from sybline.api.context import ApiContext
@@ -31,8 +32,6 @@ from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
 
 MESSAGING_SERVICE_NAME: Final = "sybline.v1.Messaging"
-# A lease bounds only the bodies. With this many of the largest headers and histories, a response still fits in 4 MiB.
-FETCHED_MESSAGES_MAX: Final = 32
 
 
 def build_messaging_service(
@@ -93,9 +92,9 @@ class _Messaging:
         """Lease up to `max_messages` ready messages."""
         check_known_fields(request, "request")
         check_queue_name(request.queue, field="queue")
-        if request.max_messages > FETCHED_MESSAGES_MAX:
+        if request.max_messages > limits.FETCHED_MESSAGES_MAX:
             text = "max_messages must be from 1 to {}, not {}"
-            raise invalid("max_messages", text, FETCHED_MESSAGES_MAX, request.max_messages)
+            raise invalid("max_messages", text, limits.FETCHED_MESSAGES_MAX, request.max_messages)
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
     async def _encode(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:

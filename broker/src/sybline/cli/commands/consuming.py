@@ -3,29 +3,69 @@
 Each message is acked after the reader of standard output has read it. The logout requeues the other leased messages
 without a failed attempt (S-5). While the reader is slow, few messages are leased.
 
-The command polls with GetMessages instead of using the client's consumer. A stream does not report that the queue is
-empty, and its leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
+The command polls instead of using the client's consumer. A stream does not report that the queue is empty, and its
+leases end with its connection, so a member's crash would print messages twice or count a failed attempt.
 """
 
 import argparse
 import asyncio
+import json
 import sys
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
 
+from sybline import limits
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
+from sybline.cli.output import as_dict
 from sybline.cli.signals import finish
 from sybline.cli.stdio import Reader
 from sybline.client.access import Access
 from sybline.util.text import escape_controls
-from sybline.v1 import mq_pb2
+from sybline.v1 import messaging_pb2, mq_pb2
 
 _LEASED_MAX: Final = 100
 _SLOW_S: Final = 0.5  # if the reader needs longer for the leased messages, fewer are leased next time
 _ACK_S: Final = 1.0  # the longest interval between two acks
 _RENEW_S: Final = 10.0  # well below usual leases
 _END_S: Final = 10.0  # for the final ack and the logout, beyond the command's deadline
+
+
+class _Format(NamedTuple):
+    """How messages are fetched and printed."""
+
+    method: str
+    request: Callable[[str, int], Any]  # From the queue and the number of messages.
+    amount_max: int
+    line: Callable[[Any], bytes]
+
+    async def fetch(self, client: MemberClient, queue: str, amount: int) -> Sequence[Any]:
+        """Lease up to `amount` messages. Those that the session holds come first, and are renewed (L-2)."""
+        request = self.request(queue, min(amount, self.amount_max))
+        messages: Sequence[Any] = (await client.call_with_retries(self.method, request)).messages
+        return messages
+
+
+def _json_line(message: messaging_pb2.FetchedMessage) -> bytes:
+    number = int.from_bytes(message.id[-8:])  # As `sybline queues peek` shows it.
+    return json.dumps(as_dict(message) | {"id": number}).encode()
+
+
+_FORMATS: Final = {
+    # Members of every release have GetMessages, which returns only bodies.
+    "body": _Format(
+        "GetMessages",
+        lambda queue, amount: mq_pb2.RequestMessageData(queueName=queue, amount=amount),
+        limits.FETCH_AMOUNT_MAX,
+        lambda message: message.data,
+    ),
+    "json": _Format(
+        "Messaging.FetchMessages",
+        lambda queue, amount: messaging_pb2.FetchMessagesRequest(queue=queue, max_messages=amount),
+        limits.FETCHED_MESSAGES_MAX,
+        _json_line,
+    ),
+}
 
 
 async def consume(arguments: argparse.Namespace, access: Access) -> int:
@@ -36,12 +76,13 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
         UsageError: `--peek` was given a token instead of a password.
     """
     reader = open_output("nothing was fetched")
+    format_ = _FORMATS[arguments.output]
     if arguments.peek:
-        for message in await _peek(arguments, access):
-            await print_body(reader, message.data)
+        for message in await _peek(arguments, access, format_):
+            await print_body(reader, format_.line(message))
         return 0
     async with connected(access, timeout_s=arguments.timeout) as client:
-        consumer = _Consumer(client, arguments.queue, reader)
+        consumer = _Consumer(client, arguments.queue, reader, format_)
         try:
             await _consume(consumer, arguments)
         finally:
@@ -49,19 +90,16 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
     return 0
 
 
-async def _peek(arguments: argparse.Namespace, access: Access) -> Sequence[Any]:
+async def _peek(arguments: argparse.Namespace, access: Access, format_: _Format) -> Sequence[Any]:
     """Lease messages, requeue them at once, and return them."""
     if access.token:
         text = "--peek needs a password: it logs out to requeue the messages, which would end the token"
         raise UsageError(f"{text}; `sybline queues peek` needs none")
     async with connected(access, timeout_s=arguments.timeout) as client:
-        amount = arguments.count or _LEASED_MAX
-        request = mq_pb2.RequestMessageData(queueName=arguments.queue, amount=amount)
         try:
-            messages: Sequence[Any] = (await client.call_with_retries("GetMessages", request)).messages
+            return await format_.fetch(client, arguments.queue, arguments.count or _LEASED_MAX)
         finally:
             await finish(_requeue(client))
-        return messages
 
 
 async def _requeue(client: MemberClient) -> None:
@@ -119,8 +157,9 @@ def _too_few(printed: int, arguments: argparse.Namespace) -> str:
 class _Consumer:
     """A session that consumes a queue. It tracks the leased messages, and which of them the reader has read."""
 
-    def __init__(self, client: MemberClient, queue: str, reader: Reader) -> None:
+    def __init__(self, client: MemberClient, queue: str, reader: Reader, format_: _Format) -> None:
         self.printed = 0
+        self._format = format_
         self._client = client
         self._queue = queue
         self._reader = reader
@@ -138,7 +177,7 @@ class _Consumer:
         """Lease a batch of at most `amount_max` messages. The batch size adapts to the reader's speed."""
         amount = self._amount if amount_max is None else min(self._amount, amount_max)
         self._leased = amount  # a call that is cut off may have leased them
-        fetched: Sequence[Any] = (await self._get_messages(amount)).messages
+        fetched = await self._format.fetch(self._client, self._queue, amount)
         self._leased = len(fetched)
         return fetched
 
@@ -151,7 +190,7 @@ class _Consumer:
         """
         began_s = self._now_s()
         for message in fetched:
-            await self._deliver(message.data)
+            await self._deliver(self._format.line(message))
             self._read_ids.append(message.id)
             self.printed += 1
             if self._now_s() - self._acked_s >= _ACK_S:
@@ -193,7 +232,7 @@ class _Consumer:
                 if self.left_s <= 0:
                     raise CommandFailed("timed out waiting for the reader of standard output")
                 await self._ack()
-                await self._get_messages(self._leased)  # this renews the session's leases (L-2)
+                await self._format.fetch(self._client, self._queue, self._leased)  # this renews the leases
             printing.result()
         finally:
             printing.cancel()
@@ -209,11 +248,6 @@ class _Consumer:
                 raise CommandFailed(f"{text}: {error}") from error
             self._leased -= len(self._read_ids)
             self._read_ids.clear()
-
-    async def _get_messages(self, amount: int) -> Any:
-        return await self._client.call_with_retries(
-            "GetMessages", mq_pb2.RequestMessageData(queueName=self._queue, amount=amount)
-        )
 
     def _now_s(self) -> float:
         return asyncio.get_running_loop().time()

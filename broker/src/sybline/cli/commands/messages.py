@@ -34,6 +34,7 @@ examples:
   sybline consume orders --count 10      wait for ten messages, until the timeout
   sybline consume orders | head -1       ack one message and requeue the others
   sybline consume orders --peek          print up to 100 messages and leave them in the queue
+  sybline consume orders --output json   one object per line, with the routing key, exchange and headers
 
 A message is acked after it was printed and, if the output is a pipe, after the next program has read it. When that
 program exits, and on Ctrl-C, SIGTERM and SIGHUP, the other messages are requeued in order, without a failed attempt.
@@ -42,6 +43,8 @@ Delivery is at least once: a message is printed again if the command is killed b
 --peek leases the first messages and requeues them at once. It prints at most 10,000 messages or 4 MiB, and does not see
 messages that other consumers hold. Meanwhile other consumers may get later messages first. If the command is killed in
 that moment, the leases expire and count as a failed attempt. `sybline queues peek` takes no lease.
+
+In JSON, a body that is not UTF-8 is written as "base64:...", and --peek prints at most 32 messages or 1 MiB.
 Exit status 0: success; 1: failure, or fewer messages than --count; 2: invalid arguments.
 """
 _REQUEST_EXAMPLES: Final = """\
@@ -92,6 +95,12 @@ def add_to(commands: Any) -> None:
         "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
     consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
+    consume.add_argument(
+        "--output",
+        choices=("body", "json"),
+        default="body",
+        help="each line has a body, or a JSON object with the routing key, exchange and headers too (default: body)",
+    )
     request = _add_command(commands, "request", "publish a request and print its reply", _REQUEST_EXAMPLES)
     request.add_argument("routing_key", metavar="KEY", help="routing key")
     request.add_argument(
