@@ -3,11 +3,11 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Checkout, DeclareQueue, EnqueueFrame, EnqueueRun, Marks, Tick
+from sybline.state_machine.commands import Ack, Checkout, DeclareQueue, EnqueueFrame, EnqueueRun, Marks, Tick
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.queues import storing, ttl
+from sybline.state_machine.queues import moves, storing, ttl
 from sybline.state_machine.replies import Done, Reason
-from tests.support.replicas import Replicas, positions_of
+from tests.support.replicas import Replicas, positions_of, ranges_of
 
 
 @pytest.fixture
@@ -40,6 +40,45 @@ def test_due_messages_move_over_several_ticks_in_the_order_of_their_times(replic
     assert replicas.tick() == 2
     assert replicas.fetch(replicas.root, "q") == [ids[12], *ids[9:12], *ids[:9]]
     assert replicas.stats("q").counters.redelivered == 0
+
+
+def test_a_queue_with_a_backlog_of_due_messages_delays_another_by_one_tick(replicas):
+    declare(replicas, "busy")
+    declare(replicas, "other")
+    publish(replicas, "busy", (4, Marks(delay_ms=100)), (40, Marks(delay_ms=102)))
+    publish(replicas, "other", (1, Marks(delay_ms=101)))
+    replicas.now_ms += 200
+    replicas.apply(Tick())
+    replicas.apply(Tick())
+    assert (replicas.stats("busy").scheduled, replicas.stats("other").scheduled) == (40, 0)
+
+
+def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_through_acks(replicas, monkeypatch):
+    monkeypatch.setattr(storing, "RELEASED_PER_TICK_MAX", 100)
+    monkeypatch.setattr(moves, "CHUNK_RECORDS", 4)
+    declare(replicas, "q")
+    sizes = [1, 2, 3, 4, 5, 6, 0, 7, 9_000, 8, 8, 9, 10, 11, 12]  # In the order of their due times.
+    turns = [number * 4 % len(sizes) for number in range(len(sizes))]
+    runs = tuple(EnqueueRun(0, 1, sizes[turn]) for turn in turns)
+    marks = tuple(Marks(delay_ms=1 + turn) for turn in turns)
+    index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, bytes(sum(sizes)), marks=marks)).index
+    ids = [index * limits.BATCH_MESSAGES_MAX + turns.index(turn) for turn in range(len(sizes))]
+    assert replicas.tick(100) == 1
+    assert [(each.position, each.size_bytes) for each in replicas.machine.peek("q", -1)] == list(
+        zip(ids, sizes, strict=True)
+    )
+    leased = replicas.apply(Checkout(replicas.root, "q", 14, 1 << 20, 1000))
+    assert positions_of(leased) == ids[:14]
+    assert [each.size_bytes for each in leased.deliveries if each.position in (ids[6], ids[8])] == [0, 9_000]
+
+    def ack(caller, positions):
+        reply = replicas.apply(Ack(caller, "q", ranges_of(positions), True, is_final=True))
+        return [each.position + number for each in reply.failed for number in range(each.count)]
+
+    assert ack(replicas.session("other"), ids[:2]) == sorted(ids[:2])
+    assert ack(replicas.root, [*ids[1:7], ids[10]]) == []
+    assert ack(replicas.root, [ids[0], ids[1], ids[14]]) == sorted([ids[1], ids[14]])
+    assert replicas.stats("q").bytes == sum(sizes[7:]) - sizes[10]
 
 
 def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_removes(replicas):

@@ -28,7 +28,19 @@ def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypa
     table, model, end = Timetable(Paged(), OBJECTS), {}, 0
     for _ in range(600):
         choice = rng.random()
-        if choice < 0.4:
+        if choice < 0.05:
+            rows = [(end + 2 * n, rng.choice((1, 2)), rng.randrange(50), "key") for n in range(rng.randrange(1, 9))]
+            table.extend(*zip(*rows, strict=True))
+            end += 2 * len(rows)
+            model.update({key + n: tuple(values) for key, count, *values in rows for n in range(count)})
+        elif choice < 0.15:
+            now_ms, most = rng.randrange(50), rng.choice((1, 3, 40))
+            due = sorted((values[0], key) for key, values in model.items() if values[0] <= now_ms)[:most]
+            taken = [
+                (key + n, tuple(values)) for key, count, *values in table.take_due(now_ms, most) for n in range(count)
+            ]
+            assert taken == [(key, model.pop(key)) for _, key in due]
+        elif choice < 0.5:
             key, count = end + rng.choice((0, 0, 5)), rng.choice((1, 1, 30))
             values = rng.randrange(50), rng.choice((None, "", "key"))
             table.append(key, count, *values)
@@ -43,6 +55,11 @@ def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypa
             table = reloaded(table, Timetable(Paged(), OBJECTS))
         assert {key + n: tuple(values) for key, count, *values in table for n in range(count)} == model
         assert table.messages == len(model)
+        key = rng.randrange(end + 1)
+        assert table.at(key) == ((key, 1, *model[key]) if key in model else None)
+        assert table.by_time(key, key + 50) == sorted(
+            (row[2], *row[:2]) for row in table if key - row[1] < row[0] < key + 50
+        )
         due_ms, key = min(((values[0], key) for key, values in model.items()), default=(None, None))
         assert table.earliest_ms() == due_ms
         if model:

@@ -56,6 +56,26 @@ class _Classification:
                 self._miss(key + shift, stop - key, Reason.LEASE_LOST)
             key = stop
 
+    def add_if_all_leased(self, ranges: tuple[PositionRange, ...]) -> bool:
+        """Classify the messages in key order if the consumer leases them all. Otherwise change nothing.
+
+        Moved messages have scattered positions and consecutive keys, so this finds far fewer ranges than `add`.
+        """
+        if sum([each.count for each in ranges]) > self.queue.leased.messages:
+            return False
+        positions = [position for each in ranges for position in range(each.position, each.position + each.count)]
+        leased = []
+        for first, end in self.queue.moves.key_spans(positions):
+            key = first
+            while key < end:
+                key, span = self.queue.leased.part(key, end)
+                if span is None or span.holder != self._consumer:
+                    return False
+                leased.append(span)
+        self.leased += leased
+        self._named += [(each.position, each.count) for each in ranges]
+        return True
+
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
             stop, span = self.queue.returned_part(key, end)
@@ -192,6 +212,10 @@ def _classify(
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     _check_ranges(command.ranges)
     classification = _Classification(state, queue, command.caller.consumer, outcome)
+    # The order and the bounds of the ranges matter to every command but an ack that is not remembered.
+    is_unordered = type(command) is Ack and command.is_final and len(queue.moves) > 0
+    if is_unordered and classification.add_if_all_leased(command.ranges):
+        return classification
     for item in command.ranges:
         for key_range in queue.moves.by_position(item.position, item.count):
             classification.add(*key_range)

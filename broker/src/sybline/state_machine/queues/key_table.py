@@ -5,9 +5,10 @@ member has the same rows, however its chunks are cut.
 """
 
 from array import array
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush, heapreplace
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from msgspec import msgpack
@@ -75,15 +76,31 @@ class KeyTable:
         self._owner.changes()
         self.messages += row[1]
         chunks = self._chunks
-        if chunks and len(chunks[-1].columns[0]) < CHUNK_ROWS:
-            chunks[-1].changes()
-            for column, value in zip(chunks[-1].columns, row, strict=True):
-                column.append(value)
+        if chunks and len((last := chunks[-1]).columns[0]) < CHUNK_ROWS:
+            last.changes()
+            for at, column in enumerate(last.columns):
+                column.append(row[at])
             return
         if chunks:  # Free the memory that growing columns allocate in advance.
             chunks[-1].columns = [column[:] for column in chunks[-1].columns]
         pairs = zip(self._codes, row, strict=True)
         self._insert_chunk(len(chunks), [[value] if code == OBJECTS else array(code, [value]) for code, value in pairs])
+
+    def extend(self, *columns: Sequence[Any]) -> None:
+        """Like `append`, for many rows that are given as columns."""
+        start = 0
+        while start < len(columns[0]):
+            self.append(*[column[start] for column in columns])  # This opens a chunk if the last one is full.
+            chunk = self._chunks[-1]
+            rest = slice(start + 1, start + 1 + CHUNK_ROWS - len(chunk.columns[0]))
+            for stored, column in zip(chunk.columns, columns, strict=True):
+                stored.extend(column[rest])
+            self.messages += sum(columns[1][rest])
+            self._extended()
+            start = rest.stop
+
+    def _extended(self) -> None:
+        """Take note of further rows in the last chunk."""
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
         self._chunks.insert(number, _Chunk(columns))
@@ -142,9 +159,21 @@ class KeyTable:
                 yield first, min(end, keys[at] + counts[at]) - first, *[column[at] for column in values]
             number, start = number + 1, 0
 
+    def columns_between(self, key: int, end: int) -> Iterator[list[Any]]:
+        """Yield the rows that overlap [key, end), uncut, as copies of each chunk's columns."""
+        number, start = self._find(key) or (len(self._chunks), 0)
+        while number < len(self._chunks) and (columns := self._chunks[number].columns)[0][start] < end:
+            stop = bisect_left(columns[0], end)
+            yield [column[start:stop] for column in columns]
+            number, start = number + 1, 0
+
     def at(self, key: int) -> Row | None:
         """Return the row of one message, or None if it has none."""
-        return next(self.between(key, key + 1), None) if self._chunks else None
+        place = self._find(key)
+        if place is None:
+            return None
+        columns, at = self._chunks[place[0]].columns, place[1]
+        return None if columns[0][at] > key else (key, 1, *[column[at] for column in columns[2:]])
 
     def __iter__(self) -> Iterator[Row]:
         return self.between(0, END)
@@ -178,6 +207,10 @@ class Timetable(KeyTable):
         super().append(*row)
         if row[2] < self._chunks[-1].armed:
             self._arm(len(self._chunks) - 1, row[2])
+
+    def _extended(self) -> None:
+        if (time_ms := min(self._chunks[-1].columns[2])) < self._chunks[-1].armed:
+            self._arm(len(self._chunks) - 1, time_ms)
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
         super()._insert_chunk(number, columns)
@@ -217,3 +250,32 @@ class Timetable(KeyTable):
             return None
         at = chunk.columns[2].index(chunk.armed)
         return tuple([column[at] for column in chunk.columns])
+
+    def take_due(self, now_ms: int, messages: int) -> list[Row]:
+        """Remove and return up to so many messages whose time is not after `now_ms`, by (time, key)."""
+        rows: list[Row] = []
+        while messages and (chunk := self._earliest_chunk()) is not None and chunk.armed <= now_ms:
+            columns = chunk.columns
+            times = columns[2]
+            at = times.index(chunk.armed)
+            count = columns[1][at]
+            if count > messages or len(times) == 1:
+                key, count = columns[0][at], min(count, messages)
+                rows.append((key, count, *[column[at] for column in columns[2:]]))
+                self.remove(key, key + count)
+            else:  # The row and its chunk need no search, and the chunk's entry is at the top of the heap.
+                self._owner.changes()
+                chunk.changes()
+                rows.append(tuple([column.pop(at) for column in columns]))
+                self.messages -= count
+                chunk.armed = min(times)
+                heapreplace(self._heap, (chunk.armed, self._heap[0][1]))
+            messages -= count
+        return rows
+
+    def by_time(self, key: int, end: int) -> list[tuple[int, int, int]]:
+        """Return time, key and count of the rows that overlap [key, end), by (time, key)."""
+        rows: list[tuple[int, int, int]] = []
+        for keys, counts, times, *_ in self.columns_between(key, end):
+            rows += zip(times, keys, counts, strict=True)
+        return sorted(rows, key=itemgetter(0))

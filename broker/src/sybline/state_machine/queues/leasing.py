@@ -93,7 +93,7 @@ class _Plan:
     def __init__(self) -> None:
         self.renewed: list[tuple[MessageRange, int]] = []
         self.ready: list[tuple[MessageRange, int]] = []
-        self.fresh: list[tuple[Run, int]] = []  # The head of an unmarked queue's `fresh`, which is cheaper to take.
+        self.fresh: list[tuple[Run, int]] = []  # The head of `fresh`, which is cheaper to take.
 
 
 def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> Decision:
@@ -153,7 +153,9 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
-    for span in queue.returned if queue.marked is None else queue.ready_in_order():
+    # Whether delivery takes the returned messages and then the head of `fresh`, with no need to merge lists.
+    is_simple = queue.marked is None or (len(queue.levels) == 1 and not queue.returned.messages)
+    for span in queue.returned if is_simple else queue.ready_in_order():
         if capacity.is_full:
             break
         if span.is_withheld_from(consumer, now_ms):
@@ -163,7 +165,7 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
             if capacity.is_full:
                 break
         _put(plan.ready, queue, span, capacity)
-    for run in queue.fresh.iterate() if queue.marked is None else ():
+    for run in queue.fresh.iterate() if is_simple else ():
         if capacity.is_full:
             break
         fits = _fitting(queue, capacity, run.key, run.messages, run.size_bytes)

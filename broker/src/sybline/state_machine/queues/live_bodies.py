@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
+from sybline.state_machine.queues.key_table import Timetable
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.queues.runs import Runs
@@ -87,8 +88,11 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
         for fresh, _ in queue.levels:
             if (first := fresh.first_key()) is not None and first < found.end:
                 found.add(_fresh(fresh, start, found, is_moved))
-        for spans in queue.unfresh_between(start, found.end):
-            found.add(_span_rows(spans, found, is_moved))
+        for spans in queue.range_sets:
+            if spans.messages:
+                found.add(_span_rows(spans.overlapping(start, found.end), found, is_moved))
+        if queue.marked is not None:
+            found.add(_scheduled(queue.marked.schedule, start, found))
     if is_moved is not None:
         moves = queue.moves
         positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
@@ -109,6 +113,15 @@ def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> 
     return rows
 
 
+def _scheduled(schedule: Timetable, start: int, found: _Found) -> list[_Row]:
+    rows: list[_Row] = []
+    for keys, counts, _, sizes, _ in schedule.columns_between(start, found.end):
+        rows += zip(keys, counts, sizes, strict=True)
+        if len(rows) > found.runs_max:
+            break
+    return rows[: found.runs_max + 1]
+
+
 def _span_rows(spans: Iterator[MessageRange], found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
     rows = ((span.key, span.count, span.size_bytes) for span in spans if is_moved is None or not is_moved(span.key))
     return list(islice(rows, found.runs_max + 1))
@@ -116,7 +129,8 @@ def _span_rows(spans: Iterator[MessageRange], found: _Found, is_moved: _IsMoved 
 
 def _size_at(queue: Queue, key: int) -> int:
     """Return the body size of a message of the queue."""
-    return next(queue.ranges(key, key + 1)).size_bytes
+    size_bytes = queue.fresh.size_of(key)  # Most are there, and this is much faster than a search of all lists.
+    return next(queue.ranges(key, key + 1)).size_bytes if size_bytes is None else size_bytes
 
 
 def _union(rows: list[_Row], start: int, end: int) -> LiveRuns:

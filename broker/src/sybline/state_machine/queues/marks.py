@@ -56,10 +56,11 @@ class MarkTables:
 
     def forget(self, key: int, end: int) -> None:
         """Drop the marks of messages that leave."""
-        for table in (self.marks, self.expiries):
-            if table.messages:
-                table.remove(key, end)
-        for span in self.overdue_between(key, end):
+        if self.marks.messages:
+            self.marks.remove(key, end)
+        if self.expiries.messages:
+            self.expiries.remove(key, end)
+        for span in self.overdue_between(key, end) if self.overdue.messages else ():
             self.overdue.remove(span)
 
     def overdue_between(self, key: int, end: int) -> list[MessageRange]:

@@ -79,7 +79,8 @@ class QueueMessages(Paged):
         # The messages and bytes that do not count toward the limits (Q-2). They are derived, and not checkpointed.
         self.excluded = self.excluded_bytes = 0
         self.last_key = -1  # largest key ever given
-        # Every message is in one of these, in `fresh` of a level, or in the schedule.
+        # Every message is in one of these, in `fresh` of a level, or in the schedule. Compaction deletes the body
+        # of a message in any other list, unless `live_bodies.py` learns of it.
         self.range_sets = (*(level.returned for level in self.levels), self.leased, self.delayed, self.parked.spans)
 
     def mark_tables(self) -> MarkTables:
@@ -124,24 +125,16 @@ class QueueMessages(Paged):
         return sum(self.own_sizes.of(key, messages)) if size_bytes >= OWN_SIZES else messages * size_bytes
 
     # --- finding messages ---
-    def unfresh_between(self, key: int, end: int) -> Iterator[Iterator[MessageRange]]:
-        """Yield, for each list but `fresh`, its ascending ranges that overlap [key, end).
-
-        Compaction deletes the body of any message that this misses.
-        """
-        for spans in self.range_sets:
-            if spans.messages:
-                yield spans.overlapping(key, end)
-        if self.marked is not None:
-            yield self.marked.scheduled(key, end)
-
     def ranges(self, key: int = 0, end: int = END) -> Iterator[MessageRange]:
         """Yield the ranges in every state that overlap [key, end), list by list."""
         for fresh, _ in self.levels:
             if fresh.messages:
                 yield from (MessageRange(*run) for run in fresh.between(key, end))
-        for spans in self.unfresh_between(key, end):
-            yield from spans
+        for spans in self.range_sets:
+            if spans.messages:
+                yield from spans.overlapping(key, end)
+        if self.marked is not None:
+            yield from self.marked.scheduled(key, end)
 
     def with_own_sizes(self) -> Iterator[tuple[int, int]]:
         """Yield key and number of all messages that have their sizes in `own_sizes`."""

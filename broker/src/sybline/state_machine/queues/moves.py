@@ -7,7 +7,7 @@ one message is a copy: clients name it by its key with the COPY bit, and only it
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
 
 from msgspec import Struct, msgpack, structs
@@ -86,9 +86,9 @@ class _MoveChunk(Paged):
         at = bisect_left(self.keys, key)
         return at if at < len(self.keys) and self.keys[at] == key else -1
 
-    def delete(self, at: int) -> None:
-        """Remove a record."""
-        del self.keys[at], self.positions[at], self.numbers[at]
+    def delete(self, places: slice) -> None:
+        """Remove records."""
+        del self.keys[places], self.positions[places], self.numbers[places]
         if len(self.facts) > 2 * len(self.keys) + _SPARE_FACTS:
             self._compact_facts()
 
@@ -147,12 +147,7 @@ class MoveRecords:
 
     def add(self, key: int, position: int, facts: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
         """Record a message that moves in; `key` is above all others."""
-        self._owner.changes()
-        if not self._chunks or len(self._chunks[-1].keys) >= CHUNK_RECORDS:
-            self._chunks.append(_MoveChunk())
-            self._firsts.append(key)
-        chunk = self._chunks[-1]
-        chunk.changes()
+        chunk = self._open_chunk(key)
         if is_copy:
             chunk.copies[key] = position
             self._count_copies(position, 1)
@@ -160,6 +155,30 @@ class MoveRecords:
         chunk.append(key, position, facts)
         self._keys_by_position.add(position, key)
         self._records += 1
+
+    def extend(self, key: int, positions: Sequence[int]) -> None:
+        """Like `add`, for messages without metadata that get consecutive keys from `key` on."""
+        done, index = 0, self._keys_by_position.add
+        while done < len(positions):
+            chunk = self._open_chunk(key + done)
+            here = positions[done : done + CHUNK_RECORDS - len(chunk.keys)]
+            chunk.keys.extend(range(key + done, key + done + len(here)))
+            chunk.positions.extend(here)
+            chunk.numbers.extend([0] * len(here))
+            done += len(here)
+        for each, position in enumerate(positions, key):
+            index(position, each)
+        self._records += done
+
+    def _open_chunk(self, key: int) -> _MoveChunk:
+        """Return the chunk that takes the next record, ready for changes."""
+        self._owner.changes()
+        if not self._chunks or len(self._chunks[-1].keys) >= CHUNK_RECORDS:
+            self._chunks.append(_MoveChunk())
+            self._firsts.append(key)
+        chunk = self._chunks[-1]
+        chunk.changes()
+        return chunk
 
     def _count_copies(self, position: int, change: int) -> None:
         copies = self._copied.get(position) or 0
@@ -172,29 +191,29 @@ class MoveRecords:
         """Drop the records of messages that leave."""
         if not self._records:
             return
-        for gone in self._keys_between(key, key + count) if count > 1 else (key,):
-            self._forget(gone)
+        unindex = self._keys_by_position.remove
+        for number, places in reversed(self._places(key, key + count)):
+            self._owner.changes()
+            chunk = self._chunks[number]
+            chunk.changes()
+            for position in chunk.positions[places]:
+                unindex(position)
+                if position >= COPY:
+                    self._count_copies(chunk.copies.pop(position - COPY), -1)
+            chunk.delete(places)
+            self._records -= places.stop - places.start
+            if not chunk.keys:
+                del self._chunks[number], self._firsts[number]
 
-    def _keys_between(self, start: int, end: int) -> list[int]:
-        found: list[int] = []
-        for chunk in self._chunks[max(0, bisect_right(self._firsts, start) - 1) : bisect_left(self._firsts, end)]:
-            found += chunk.keys[bisect_left(chunk.keys, start) : bisect_left(chunk.keys, end)]
+    def _places(self, start: int, end: int) -> list[tuple[int, slice]]:
+        """Return the chunks that have records with a key in [start, end), and the places of those in each."""
+        found = []
+        for number in range((bisect_right(self._firsts, start) or 1) - 1, bisect_left(self._firsts, end)):
+            keys = self._chunks[number].keys
+            first, stop = bisect_left(keys, start), bisect_left(keys, end)
+            if first < stop:
+                found.append((number, slice(first, stop)))
         return found
-
-    def _forget(self, key: int) -> None:
-        number, at = self._find(key)
-        if at < 0:
-            return
-        self._owner.changes()
-        chunk = self._chunks[number]
-        chunk.changes()
-        self._keys_by_position.remove(chunk.positions[at])
-        chunk.delete(at)
-        if key in chunk.copies:
-            self._count_copies(chunk.copies.pop(key), -1)
-        self._records -= 1
-        if not chunk.keys:
-            del self._chunks[number], self._firsts[number]
 
     def _find(self, key: int) -> tuple[int, int]:
         """Return the chunk of a record and its place there; the place is -1 when there is none."""
@@ -257,7 +276,27 @@ class MoveRecords:
         if not self._records:
             yield KeyRange(key, key, count)
             return
-        yield from _key_ranges((at, self.position(at)) for at in range(key, key + count))
+        if count == 1:
+            yield KeyRange(key, self.position(key), 1)
+            return
+        positions: dict[int, int] = {}
+        for number, places in self._places(key, key + count):
+            chunk = self._chunks[number]
+            positions.update(zip(chunk.keys[places], chunk.positions[places], strict=True))
+        keys = range(key, key + count)
+        yield from _key_ranges(zip(keys, map(positions.get, keys, keys), strict=True))
+
+    def key_spans(self, positions: Iterable[int]) -> list[tuple[int, int]]:
+        """Return the keys of distinct positions as ascending (key, end) ranges; see `key_of`."""
+        spans: list[tuple[int, int]] = []
+        start = end = 0
+        for key in sorted(map(self.key_of, positions)):
+            if key != end:
+                if start != end:
+                    spans.append((start, end))
+                start = key
+            end = key + 1
+        return [*spans, (start, end)] if start != end else spans
 
     def position(self, key: int) -> int:
         """Return the id of the message with this key, which is its position unless it is a copy."""

@@ -2,14 +2,15 @@
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, groupby
 from typing import NamedTuple
 
 from sybline import limits
 from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.queues import overflow
+from sybline.state_machine.queues import overflow, storing
 from sybline.state_machine.queues.groups import group_number
 from sybline.state_machine.queues.marks import MessageMarks
 from sybline.state_machine.queues.overflow import Load
@@ -55,22 +56,23 @@ def load_of(parts: Iterable[Part]) -> Load:
 # --- reading ---
 def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     """Return the runs of a frame. Raise ValueError if it is malformed."""
-    parts = _read_runs(command)
+    own_sizes = _read_own_sizes(command)
     if not command.marks:
-        return parts
-    pairs = zip(parts, command.marks, strict=True)
-    return [Part(part.run, part.own_sizes, marks, _due_ms(state, marks)) for part, marks in pairs]
+        return list(map(Part, command.runs, own_sizes))
+    return list(map(Part, command.runs, own_sizes, command.marks, _dues_ms(state, command.marks)))
 
 
-def _due_ms(state: State, marks: Marks) -> int:
-    if marks.delay_ms:
-        return state.timer_ms + marks.delay_ms
-    due_ms = marks.deliver_at_ms and state.calendar.wall_to_timer(marks.deliver_at_ms)
-    return due_ms if due_ms > state.timer_ms else 0
+def _dues_ms(state: State, marks: Iterable[Marks]) -> Iterator[int]:
+    now_ms, to_timer = state.timer_ms, state.calendar.wall_to_timer
+    for each in marks:
+        due_ms = now_ms + each.delay_ms if each.delay_ms else each.deliver_at_ms and to_timer(each.deliver_at_ms)
+        yield due_ms if due_ms > now_ms else 0
 
 
-def _read_runs(command: EnqueueFrame) -> list[Part]:
-    sizes, parts = column_from(NUMBERS, command.sizes), []
+def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
+    """Return `Part.own_sizes` of each run. Raise ValueError if the frame is malformed."""
+    sizes = column_from(NUMBERS, command.sizes)
+    found: list[array[int] | None] = []
     messages = total = at = 0
     for run in command.runs:
         own = None
@@ -79,18 +81,18 @@ def _read_runs(command: EnqueueFrame) -> list[Part]:
             at += run.count
         if run.count <= 0 or run.size_bytes < 0 or not 0 <= run.key_number < len(command.routing_keys):
             raise ValueError("malformed run")
-        parts.append(Part(run, own))
+        found.append(own)
         messages += run.count
         total += run.count * run.size_bytes if own is None else sum(own)
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX or at != len(sizes):
         raise ValueError("runs and bodies differ")
-    if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.marks) not in (0, len(parts)):
+    if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.marks) not in (0, len(found)):
         raise ValueError("malformed columns")
     for marks in command.marks:
         is_in_range = 0 <= marks.priority <= limits.PRIORITY_MAX and 0 <= marks.ttl_ms <= limits.TTL_MS_MAX
         if not (is_in_range and marks.delay_ms >= 0 <= marks.deliver_at_ms):
             raise ValueError("malformed marks")
-    return parts
+    return found
 
 
 def check_runs(command: Enqueue) -> None:
@@ -110,7 +112,7 @@ def check_runs(command: Enqueue) -> None:
 def count_messages(command: Enqueue) -> int:
     """Return the number of messages in a publish. Raise ValueError if it is malformed."""
     if isinstance(command, EnqueueFrame):
-        _read_runs(command)
+        _read_own_sizes(command)
     else:
         check_runs(command)
     return sum(run.count for run in command.runs)
@@ -118,13 +120,15 @@ def count_messages(command: Enqueue) -> int:
 
 # --- storing ---
 def store_parts(
-    state: State, meta: Meta, command: Enqueue, parts: Iterable[Part], first: Mapping[int, int]
+    state: State, meta: Meta, command: Enqueue, parts: Sequence[Part], first: Mapping[int, int]
 ) -> list[KeyRejected]:
     """Append the messages to the queues of their routes, and return which queues skipped some.
 
     `first` limits the number of messages for some key numbers.
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
+    if parts and parts[0].due_ms and not first and _schedule_all(state, command, parts, position):
+        return []
     stored: dict[int, int] = {}  # By key number.
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
     for run, own_sizes, marks, due_ms in parts:
@@ -152,6 +156,24 @@ def store_parts(
             queue.counters.published += taken
         position += run.count
     return [KeyRejected(number, Rejected(Reason.SKIPPED, queue.name), took) for (number, queue), took in skips.items()]
+
+
+def _schedule_all(state: State, command: Enqueue, parts: Sequence[Part], position: int) -> bool:
+    """The fast path for delays without other marks, in queues without a policy. If it declines, it changes nothing."""
+    routes = [state.route(*command.destination(number)) or () for number in range(len(command.routing_keys))]
+    rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)
+    for run, own_sizes, marks, due_ms in parts:
+        if not due_ms or own_sizes is not None or marks.ttl_ms or marks.priority or marks.group:
+            return False
+        for queue in routes[run.key_number]:
+            rows[queue].append((position, run.count, due_ms, run.size_bytes))
+        position += run.count
+    if not all(queue.is_plain for queue in rows):
+        return False
+    for queue, of_queue in rows.items():
+        queue.counters.published += sum([row[1] for row in of_queue])
+        storing.schedule_unmarked(state, queue, of_queue)
+    return True
 
 
 def _room(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:

@@ -132,8 +132,9 @@ def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
 
     The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
     """
+    now_ms = state.timer_ms
     for at, part in enumerate(parts):
-        delay_ms = part.due_ms - state.timer_ms
+        delay_ms = part.due_ms - now_ms
         if delay_ms > limits.DELAY_MS_MAX + limits.CLOCK_SKEW_MS_MAX:  # The client's clock may be a little ahead.
             del parts[at:]
             rejected = Rejected(Reason.DELAY_TOO_LONG, values=(delay_ms, limits.DELAY_MS_MAX))
@@ -257,7 +258,7 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 
 
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
-    store_parts(state, meta, command, map(Part, command.runs), {})
+    store_parts(state, meta, command, list(map(Part, command.runs)), {})
     if command.idempotency_key:
         state.idempotency.store(command.caller.user, command.idempotency_key, command.digest, meta.index, state.now_ms)
     return Enqueued(meta.index)

@@ -213,6 +213,16 @@ class Runs:
         """Return the smallest key, or None if there are no messages."""
         return self._chunks[0].keys[self._head] + self._taken if self._chunks else None
 
+    def size_of(self, key: int) -> int | None:
+        """Return the size of the run that has a key, or None if no run has it."""
+        first = self.first_key()
+        if first is None or key < first:
+            return None
+        number = bisect_right(self._chunks, key, key=lambda chunk: chunk.keys[0]) - 1
+        chunk = self._chunks[number]
+        at = bisect_right(chunk.keys, key, lo=0 if number else self._head) - 1
+        return chunk.sizes[at] if key < chunk.keys[at] + chunk.counts[at] else None
+
     def between(self, start: int, end: int) -> Iterator[Run]:
         """Yield the runs that overlap [start, end), found by bisection; do not modify it while iterating."""
         first = max(bisect_right(self._chunks, start, key=lambda chunk: chunk.keys[0]) - 1, 0)

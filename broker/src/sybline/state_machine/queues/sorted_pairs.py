@@ -47,7 +47,7 @@ class SortedPairs:
 
     def remove(self, number: int) -> None:
         """Remove a number that is here."""
-        at = self._chunk(number)
+        at = bisect_right(self._firsts, number) - 1
         numbers = self._numbers[at]
         place = bisect_left(numbers, number)
         del numbers[place], self._values[at][place]
@@ -64,9 +64,9 @@ class SortedPairs:
 
     def get(self, number: int) -> int | None:
         """Return the value of a number, or None if it is not here."""
-        if not self._firsts:
+        at = bisect_right(self._firsts, number) - 1
+        if at < 0:
             return None
-        at = self._chunk(number)
         numbers = self._numbers[at]
         place = bisect_left(numbers, number)
         if place == len(numbers) or numbers[place] != number:
@@ -91,4 +91,4 @@ class SortedPairs:
             at, skip = at + 1, 0
 
     def _chunk(self, number: int) -> int:
-        return max(bisect_right(self._firsts, number) - 1, 0)
+        return (bisect_right(self._firsts, number) or 1) - 1

@@ -4,17 +4,26 @@ These functions are parts of an effect and cannot fail. Their callers have check
 """
 
 from array import array
+from collections.abc import Sequence
+from itertools import groupby
+from operator import itemgetter, mul
 from typing import Final
 
 from sybline import limits
+from sybline.state_machine.queues.key_table import Row
 from sybline.state_machine.queues.marks import UNMARKED, MessageMarks
 from sybline.state_machine.queues.messages import SECOND_MAX
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
+from sybline.util.binary import NUMBERS
 
-RELEASED_PER_TICK_MAX: Final = 250  # Each message takes 50 to 150 us, and a tick cannot be interrupted.
+RELEASED_PER_TICK_MAX: Final = 400  # Each message takes 20 to 60 us, and a tick cannot be interrupted.
+_MARKED_COST: Final = 2  # A message with marks or a TTL counts as this many, and so does each queue.
+_MIXED_RUNS_MIN: Final = 4  # From this many sizes on, small due messages become one run with a column of sizes.
+_MIXED_BYTES_MAX: Final = 8 * limits.KIB
+_count, _size_bytes = itemgetter(1), itemgetter(3)  # Of a row of the schedule.
 
 
 def store(
@@ -26,7 +35,7 @@ def store(
     due_ms: int = 0,
 ) -> None:
     """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled."""
-    span.entered_s = min(state.now_ms // 1000, SECOND_MAX)
+    span.entered_s = _entered_s(state)
     policy = queue.policy
     keeps_key = policy.dead_letter_exchange and not policy.dead_letter_routing_key
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
@@ -52,22 +61,67 @@ def store(
     queue.count_in(span.key, span.count, span.size_bytes, own_sizes)
 
 
+def schedule_unmarked(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
+    """Like `store`, for (key, count, due time, size) rows of messages that have no mark but their delay."""
+    keys, counts, dues_ms, sizes = zip(*rows, strict=True)
+    queue.mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
+    state.timers.schedules.arm(queue, min(dues_ms))
+    queue.bytes += sum(map(mul, counts, sizes))
+    queue.last_key = keys[-1] + counts[-1] - 1
+
+
+def _entered_s(state: State) -> int:
+    return min(state.now_ms // 1000, SECOND_MAX)
+
+
 def release_due(state: State) -> None:
-    """Move scheduled messages that are due to the tails of their queues, by (due time, queue, position) (F-2)."""
+    """Move scheduled messages that are due to the tails of their queues, by (due time, position) (F-2).
+
+    The queue that has waited longest comes first, so one with a backlog delays the others by only a tick.
+    """
     left, now_ms = RELEASED_PER_TICK_MAX, state.timer_ms
-    while left and (queue := state.timers.schedules.first_due(now_ms)) is not None:
-        schedule = queue.mark_tables().schedule
-        row = schedule.first_due(now_ms)
-        assert row is not None
-        position, messages, _, size_bytes, _ = row
-        messages = min(messages, left)
-        key = queue.next_key(state.first_free_key, messages)
+    while left > 0 and (queue := state.timers.schedules.first_due(now_ms)) is not None:
+        tables = queue.mark_tables()
+        has_marks = bool(tables.marks.messages or queue.policy.message_ttl_ms)
+        cost = _MARKED_COST if has_marks else 1
+        rows = tables.schedule.take_due(now_ms, max(1, left // cost))
+        positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
+        key = queue.next_key(state.first_free_key, len(positions))
         assert key is not None, "a tick moves far fewer messages than an entry has keys"
-        own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
-        marks = queue.marks_of(position)
-        schedule.remove(position, position + messages)
-        queue.leave(position, messages, size_bytes)
-        store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)
-        for number in range(messages):
-            queue.moves.add(key + number, position + number, None)
-        left -= messages
+        _append_due(state, queue, key, rows, has_marks=has_marks)
+        queue.moves.extend(key, positions)
+        left -= _MARKED_COST + cost * len(positions)
+
+
+def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
+    """Append rows that were taken from the schedule, with consecutive keys from `key` on."""
+    entered_s = _entered_s(state)
+    for kind, group in groupby(rows, _size_class):
+        same = list(group)
+        if has_marks or kind >= OWN_SIZES:
+            for position, messages, _, size_bytes, _ in same:
+                own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
+                marks = queue.marks_of(position)
+                queue.leave(position, messages, size_bytes)
+                store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)
+                key += messages
+            continue
+        runs = [(sum(map(_count, run)), size_bytes) for size_bytes, run in groupby(same, _size_bytes)]
+        if len(runs) >= _MIXED_RUNS_MIN:  # One run is far cheaper to lease and ack than one for each message.
+            sizes = array(NUMBERS, [size_bytes for messages, size_bytes in runs for _ in range(messages)])
+            queue.own_sizes.add(key, sizes)
+            runs = [(len(sizes), OWN_SIZES | sum(sizes) // len(sizes))]
+        for messages, size_bytes in runs:
+            queue.fresh.append(key, messages, size_bytes, entered_s)
+            key += messages
+    queue.last_key = key - 1
+
+
+def _size_class(row: Row) -> int:
+    """Return the same number for rows that may share a run.
+
+    Memory is reserved by the average size of a run, so large bodies stay apart. So do empty ones, which readers would
+    take for removed messages.
+    """
+    size_bytes: int = row[3]
+    return 1 if 0 < size_bytes <= _MIXED_BYTES_MAX else size_bytes
