@@ -11,10 +11,23 @@ from sybline import limits
 from sybline.api.bodies import BodyReader, EntryBodies
 from sybline.api.convert import MessageIds, read_batch
 from sybline.replication.calls.codec import decode_command, encode_request, thin
-from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueRun, Marks, Tick
+from sybline.state_machine.commands import (
+    Ack,
+    Caller,
+    Checkout,
+    DeclareQueue,
+    Enqueue,
+    EnqueueFrame,
+    EnqueueRun,
+    Marks,
+    Tick,
+)
+from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import mq_pb2
+from sybline.v1 import streams_pb2 as pb
+from tests.support.replicas import Replicas, positions_of, ranges_of
 
 IDS = MessageIds("cluster")
 WAIT_S = 60.0
@@ -163,3 +176,43 @@ def test_an_entry_whose_messages_left_in_a_scattered_order_stays_small_in_the_ca
     assert entry.cost_bytes < 10_000
     assert [found[0] for found in entry.find(0, 8, 8)] == [1, 5]
     assert list(entry.find(0, 8, 0)) == []
+
+
+def drain_delayed(stride: int) -> int:
+    """Deliver 4 entries of 50 delayed messages through a cache that holds one, and return how many reads it took."""
+    replicas, entries, bodies = Replicas(), Entries(), {}
+    replicas.apply(DeclareQueue(replicas.root, "q", "q", 1_000, -1, False))
+    for first in range(0, 200, 50):
+        turns = [number * stride % 200 for number in range(first, first + 50)]
+        runs, marks = (EnqueueRun(0, 1, 1_000),) * 50, tuple(Marks(delay_ms=1 + turn) for turn in turns)
+        data = b"".join(bytes([turn]) * 1_000 for turn in turns)
+        headers = join_headers((1, pb.Headers(texts={"turn": str(turn)}).SerializeToString()) for turn in turns)
+        index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, data, headers=headers, marks=marks)).index
+        entries.payloads[index] = replicas.log[-1]
+    machine = replicas.machine
+    reader = BodyReader(entries.payload, entries.read_ahead, IDS, lambda: machine, cache_bytes_max=80_000)
+
+    async def deliver(deliveries: Sequence[Delivery]) -> None:
+        async for columns in reader.read_columns("q", deliveries, {}, within_s=WAIT_S):
+            sets = list(columns.headers)
+            for number, body in zip(columns.header_numbers, columns.bodies, strict=True):
+                bodies[int(pb.Headers.FromString(sets[number]).texts["turn"])] = bytes(body)
+
+    for _ in range(25):
+        replicas.tick(8)
+        leased = replicas.apply(Checkout(replicas.root, "q", 100, 1 << 20, 1_000))
+        asyncio.run(deliver(leased.deliveries))
+        replicas.apply(Ack(replicas.root, "q", ranges_of(positions_of(leased)), True, is_final=True))
+        assert reader.cache_bytes <= 80_000
+    assert list(bodies.items()) == [(turn, bytes([turn]) * 1_000) for turn in range(200)]
+    return len(entries.reads)
+
+
+@pytest.mark.slow
+def test_scattered_delays_beyond_the_cache_do_not_read_an_entry_for_each_message() -> None:
+    assert drain_delayed(stride=77) <= 30
+
+
+@pytest.mark.slow
+def test_delays_in_the_order_of_their_entries_read_each_entry_once() -> None:
+    assert drain_delayed(stride=1) == 4

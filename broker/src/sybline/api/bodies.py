@@ -1,20 +1,21 @@
 """Reads the bodies of leased messages from the log and encodes them for delivery.
 
 Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
+Scattered delays need a few messages of every entry at a time. If those entries do not fit, the cache keeps excerpts.
 """
 
 import asyncio
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.api.convert import MessageIds, encode_message_heads
 from sybline.api.delivery_columns import Columns, Row
 from sybline.errors import DeadlinePassed
-from sybline.replication.calls.codec import decode_command, decode_header
+from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows
@@ -32,6 +33,11 @@ _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
 _LABEL_OVERHEAD_BYTES: Final = 120
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 _DELIVERIES_AHEAD: Final = 1_000  # How many deliveries one disk read-ahead covers.
+_RUNS_PER_TURN: Final = 5_000  # Decoding this many runs takes up to 10 ms, after which the event loop gets a turn.
+_EXCERPT_RUNS: Final = 2 * limits.MARKED_ROWS_MAX  # Making an excerpt counts as this many.
+_EXCERPTS_SHARE: Final = 0.75  # Of the cache, for the excerpts of one queue.
+_MISSED_MAX: Final = 4_096  # How many misses are remembered, at about 200 bytes each.
+_CacheKey: TypeAlias = int | tuple[str, int]  # The index of a whole entry, or the queue and the index of an excerpt.
 # Consecutive messages of a delivery whose bodies are consecutive too: the first id, their count, the first position.
 _Part: TypeAlias = tuple[Delivery, int, int, int]
 
@@ -39,10 +45,22 @@ _Part: TypeAlias = tuple[Delivery, int, int, int]
 class EntryBodies:
     """The concatenated bodies, the headers and the labels of one log entry."""
 
-    __slots__ = ("_count", "_firsts", "_offsets", "_sizes", "bodies", "cost_bytes", "headers", "labels", "published_ms")
+    __slots__ = (
+        "_count",
+        "_firsts",
+        "_offsets",
+        "_sizes",
+        "bodies",
+        "cost_bytes",
+        "headers",
+        "labels",
+        "numbers",
+        "published_ms",
+    )
 
-    def __init__(self, command: Enqueue, published_ms: int = 0) -> None:
-        """`published_ms` is in log time."""
+    def __init__(self, command: Enqueue, published_ms: int = 0, numbers: Sequence[int] | None = None) -> None:
+        """`published_ms` is in log time. An excerpt has only the messages with these ascending `numbers`."""
+        self.numbers = None if numbers is None else array(NUMBERS, numbers)
         self.published_ms = published_ms
         headers = command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS
         self.headers = HeaderRows(headers)
@@ -58,7 +76,7 @@ class EntryBodies:
         self._offsets = array(NUMBERS)
         self._sizes = array(NUMBERS)
         number, offset, size, label_firsts = 0, 0, -1, set(self.labels.firsts)
-        for run in plain_runs(command):
+        for run in plain_runs(command) if isinstance(command, EnqueueFrame) and command.sizes else command.runs:
             if run.size_bytes != size or number in label_firsts:
                 size = run.size_bytes
                 self._firsts.append(number)
@@ -67,7 +85,23 @@ class EntryBodies:
             number += run.count
             offset += run.count * run.size_bytes
         self._count = number
-        self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES
+        self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES + len(numbers or ()) * self._sizes.itemsize
+
+    def only_row(self, id_: int, number: int, count: int, size_bytes: int) -> Row | None:
+        """Return messages as one row if that is easy to see, as it is for most deliveries. Otherwise use `find`."""
+        firsts = self._firsts
+        run = bisect_right(firsts, number)
+        if number + count > (firsts[run] if run < len(firsts) else self._count):
+            return None
+        run -= 1
+        size = self._sizes[run]
+        is_present = size and (size == size_bytes or has_own_sizes(size_bytes))
+        if not is_present or (headers := self.headers.only(number, count)) is None:
+            return None
+        label = self.labels.only or self.labels.of(number, size)
+        assert label is not None
+        offset = self._offsets[run] + (number - firsts[run]) * size
+        return id_, count, memoryview(self.bodies)[offset : offset + count * size], headers, label
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
         """Yield number, count, offset and size of the messages whose bodies are still in the entry."""
@@ -102,7 +136,9 @@ class BodyReader:
         self._payload = payload
         self._read_ahead = read_ahead
         self._tag = ids.tag
-        self._cache: OrderedDict[int, EntryBodies] = OrderedDict()
+        self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
+        self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
+        self._decoded_runs = 0  # Since the event loop was last given a turn for it.
         self._cache_bytes = 0
         self._cache_bytes_max = cache_bytes_max
 
@@ -117,7 +153,7 @@ class BodyReader:
             DeadlinePassed: the disk took longer than `within_s`.
         """
         chunks: list[bytes] = []
-        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s):
+        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
             self._encode(part, entry, chunks)
         return chunks
 
@@ -132,9 +168,10 @@ class BodyReader:
             DeadlinePassed: the disk took longer than `within_s`, not counting time spent in the caller.
         """
         columns = Columns(queue, facts)
-        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s):
-            for row in self._rows(part, entry):
-                if not columns.has_room_for(len(row[2]), row[3]):
+        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
+            only = entry.only_row(part[1], part[3] % _PER_ENTRY, part[2], part[0].size_bytes)
+            for row in self._rows(part, entry) if only is None else (only,):
+                if columns.bytes and not columns.has_room_for(len(row[2]), row[3]):
                     yield columns
                     columns = Columns(queue, facts)
                 columns.add(part[0], entry.published_ms, row)
@@ -165,29 +202,38 @@ class BodyReader:
                 id_ += here
                 offset += here * size
 
-    async def _with_entries(self, parts: Sequence[_Part], within_s: float) -> AsyncIterator[tuple[_Part, EntryBodies]]:
+    async def _with_entries(
+        self, parts: Sequence[_Part], within_s: float, queue: str = ""
+    ) -> AsyncIterator[tuple[_Part, EntryBodies]]:
         """Yield each part with its log entry, skipping messages that were acked or purged in the meantime.
 
         Other calls run during a disk read and may evict cache entries, so each entry is looked up just before use.
+        With `queue`, an entry may be an excerpt that has only the next messages of that queue.
         """
-        now_s = asyncio.get_running_loop().time
-        ready: set[int] = set()  # The entries that were read ahead for this call.
+        ready: Container[int] = ()  # The entries that were read ahead for this call.
         last, entry = -1, None  # Held here, because an entry may be too large for the cache.
         for number, part in enumerate(parts):
-            index = part[3] // _PER_ENTRY
-            if index != last:
-                if index not in self._cache and index not in ready:
-                    began_s = now_s()
-                    ready = await self._read_missing(parts[number : number + _DELIVERIES_AHEAD], within_s)
-                    within_s -= now_s() - began_s
-                last, entry = index, self._entry(index)
+            index, number_in_entry = divmod(part[3], _PER_ENTRY)
+            numbers = None if entry is None else entry.numbers
+            if index != last or (numbers and not _has_all(numbers, number_in_entry, part[2])):
+                entry = self._cached(queue, part)
+                if entry is None:
+                    if self._decoded_runs > _RUNS_PER_TURN:
+                        self._decoded_runs = 0
+                        await asyncio.sleep(0)
+                    if index not in ready:
+                        now_s = asyncio.get_running_loop().time
+                        began_s = now_s()
+                        ready = await self._read_missing(parts[number : number + _DELIVERIES_AHEAD], within_s, queue)
+                        within_s -= now_s() - began_s
+                    entry = self._cached(queue, part) or self._load(queue, part)
+                last = index
             if entry is not None:
                 yield part, entry
 
-    async def _read_missing(self, parts: Sequence[_Part], within_s: float) -> set[int]:
+    async def _read_missing(self, parts: Sequence[_Part], within_s: float, queue: str) -> set[int]:
         """Read ahead the uncached entries of these parts, at least the first, and return their indexes."""
-        indexes = dict.fromkeys(part[3] // _PER_ENTRY for part in parts)
-        missing = [index for index in indexes if index not in self._cache]
+        missing = list(dict.fromkeys(part[3] // _PER_ENTRY for part in parts if self._find(queue, part) is None))
         try:
             async with asyncio.timeout(within_s):
                 return set(missing[: await self._read_ahead(missing)])
@@ -206,27 +252,68 @@ class BodyReader:
                 chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])
                 offset += size
 
-    def _entry(self, index: int) -> EntryBodies | None:
-        """Return an entry, or None if it is no longer stored."""
-        entry = self._cache.get(index)
-        if entry is not None:
-            self._cache.move_to_end(index)
-            return entry
+    def _find(self, queue: str, part: _Part) -> _CacheKey | None:
+        """Return under which key the cache has the messages of a part, if it does."""
+        index, number = divmod(part[3], _PER_ENTRY)
+        if index in self._cache:
+            return index
+        excerpt = self._cache.get((queue, index))
+        return (queue, index) if excerpt is not None and _has_all(excerpt.numbers or (), number, part[2]) else None
+
+    def _cached(self, queue: str, part: _Part) -> EntryBodies | None:
+        key: _CacheKey | None = part[3] // _PER_ENTRY
+        if key not in self._cache:
+            key = self._find(queue, part)
+        if key is None:
+            return None
+        self._cache.move_to_end(key)
+        return self._cache[key]
+
+    def _load(self, queue: str, part: _Part) -> EntryBodies | None:
+        """Read and cache the entry of a part, or an excerpt of it. Return None if it is no longer stored."""
+        index, number = divmod(part[3], _PER_ENTRY)
         try:
             payload = self._payload(index)
         except KeyError:
             return None
-        command = decode_command(payload)
+        numbers = self._excerpt_numbers(queue, index)
+        excerpt = thin(payload, [(each, 1) for each in numbers]) if _has_all(numbers, number, part[2]) else None
+        command = decode_command(excerpt or payload)
         messages = messages_of(command)
         if messages is None:
             raise TypeError(f"entry {index} holds no messages but {type(command).__name__}")
-        entry = EntryBodies(messages, decode_header(payload).now_ms)
-        self._add_to_cache(index, entry)
+        entry = EntryBodies(messages, decode_header(payload).now_ms, numbers if excerpt else None)
+        self._decoded_runs += _EXCERPT_RUNS if excerpt else len(messages.runs)
+        self._add_to_cache((queue, index) if excerpt else index, entry)
         return entry
 
-    def _add_to_cache(self, index: int, entry: EntryBodies) -> None:
-        self._cache[index] = entry
+    def _excerpt_numbers(self, queue: str, index: int) -> Sequence[int]:
+        """Return which messages to keep of an entry that is not cached, or none if it should be kept whole.
+
+        A queue that reads an entry from start to end misses it only once. A second miss shows that its messages are
+        due in a scattered order, and that the whole entries do not fit.
+        """
+        machine = self._machine()
+        if not machine.has_moved(queue):
+            return ()
+        if (queue, index) in self._missed:
+            self._missed.move_to_end((queue, index))
+            return machine.upcoming_bodies(queue, index, int(self._cache_bytes_max * _EXCERPTS_SHARE))
+        self._missed[queue, index] = None
+        if len(self._missed) > _MISSED_MAX:
+            self._missed.popitem(last=False)
+        return ()
+
+    def _add_to_cache(self, key: _CacheKey, entry: EntryBodies) -> None:
+        if (replaced := self._cache.pop(key, None)) is not None:
+            self._cache_bytes -= replaced.cost_bytes
+        self._cache[key] = entry
         self._cache_bytes += entry.cost_bytes
         while self._cache_bytes > self._cache_bytes_max:
             _, dropped = self._cache.popitem(last=False)
             self._cache_bytes -= dropped.cost_bytes
+
+
+def _has_all(numbers: Sequence[int], first: int, count: int) -> bool:
+    """Return whether distinct ascending numbers include `count` consecutive ones from `first` on."""
+    return bisect_left(numbers, first + count) - bisect_left(numbers, first) == count

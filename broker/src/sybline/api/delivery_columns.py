@@ -20,6 +20,7 @@ class Columns:
     """The rows of one response."""
 
     __slots__ = (
+        "_has_labels",
         "_last_facts",
         "_last_label",
         "_plain",
@@ -41,6 +42,7 @@ class Columns:
         self.facts = facts
         self._last_facts: DeadLetterInfo | None = None
         self._plain = self._last_label = Label(queue)  # The label that a response need not name.
+        self._has_labels = False  # Whether any row has another one.
         self.labels: list[Label] = []
         self.positions: list[int] = []
         self.counts: list[int] = []
@@ -64,8 +66,8 @@ class Columns:
         if number is None:
             number = self.headers[headers] = len(self.headers)
             self.bytes += len(headers)
-        if label.group or label != self._last_label:
-            self._last_label = label
+        if label != self._last_label or label.group:
+            self._last_label, self._has_labels = label, True
             self.bytes += len((label.routing_key + label.exchange + label.group).encode())
         if self.facts and (facts := self.facts.get(delivery.position)) is not None and facts != self._last_facts:
             self._last_facts = facts
@@ -83,24 +85,36 @@ class Columns:
 
     def fill(self, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
         """Write all columns except the bodies into a response."""
-        response.ids.extend(self.positions)
-        response.counts.extend(self.counts)
-        response.sizes.extend(self.sizes)
-        response.published_ms.extend(_convert(self.published_ms, to_wall))
-        failures = [delivery.delivery_count for delivery in self.deliveries]
-        if any(failures):
-            response.failures.extend(failures)
-        deliveries = [delivery.acquired_count for delivery in self.deliveries]
-        if max(deliveries, default=1) > 1:
-            response.deliveries.extend(deliveries)
+        if len(self.positions) == 1:  # Most responses of a fleet have one row, and `append` takes half the time.
+            response.ids.append(self.positions[0])
+            response.counts.append(self.counts[0])
+            response.sizes.append(self.sizes[0])
+            response.published_ms.append(to_wall(self.published_ms[0]))
+        else:
+            response.ids.extend(self.positions)
+            response.counts.extend(self.counts)
+            response.sizes.extend(self.sizes)
+            response.published_ms.extend(_convert(self.published_ms, to_wall))
+        for each in self.deliveries:
+            if each.delivery_count or each.acquired_count > 1:
+                self._add_attempts(response)
+                break
         if any(self.headers):
             response.headers.extend(map(pb.Headers.FromString, self.headers))
             if len(self.headers) > 1:
                 response.header_numbers.extend(self.header_numbers)
-        if self.labels.count(self._plain) < len(self.labels):
+        if self._has_labels:
             self._add_labels(response)
         if self.facts:
             self._add_dead_letters(response, to_wall)
+
+    def _add_attempts(self, response: pb.ConsumeResponse) -> None:
+        failures = [delivery.delivery_count for delivery in self.deliveries]
+        if any(failures):
+            response.failures.extend(failures)
+        deliveries = [delivery.acquired_count for delivery in self.deliveries]
+        if max(deliveries) > 1:
+            response.deliveries.extend(deliveries)
 
     def _add_labels(self, response: pb.ConsumeResponse) -> None:
         labels, distinct = self.labels, dict.fromkeys(self.labels)

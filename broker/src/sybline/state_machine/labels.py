@@ -47,7 +47,7 @@ class LabelRows:
         self.text_bytes = sum(map(len, keys + exchanges))  # An estimate of the memory that the names take.
         # Without empty bodies, their size identifies removed messages. They then get no rows, because an entry whose
         # messages left in a scattered order would otherwise have hundreds, and crowd others out of the body cache.
-        self.has_empty = any(not run.size_bytes and run.key_number != REMOVED for run in command.runs)
+        self.has_empty = any(run.key_number != REMOVED for run in command.runs if not run.size_bytes)
         if isinstance(command, EnqueueFrame) and command.sizes:
             self.has_empty |= 0 in column_from(NUMBERS, command.sizes)
         number, last_key, last_marks = 0, None, NO_MARKS

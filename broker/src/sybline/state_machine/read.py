@@ -23,6 +23,7 @@ from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.queues.queue import Queue, QueueConfig, QueueCounters
+from sybline.state_machine.queues.upcoming import upcoming
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
 from sybline.state_machine.state import State
 
@@ -186,6 +187,16 @@ class StateReads:
         found = self._state.queues.get(queue)
         key = -1 if found is None else found.moves.key_of(message_id)
         return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
+
+    def has_moved(self, queue: str) -> bool:
+        """Return whether a queue has messages that were delayed, dead-lettered or redriven."""
+        found = self._state.queues.get(queue)
+        return found is not None and len(found.moves) > 0
+
+    def upcoming_bodies(self, queue: str, index: int, cache_bytes: int) -> list[int]:
+        """Return the numbers of the messages of an entry that a queue will deliver next; see `upcoming.py`."""
+        found = self._state.queues.get(queue)
+        return [] if found is None else upcoming(found, index, cache_bytes)
 
     def ready_messages(self, queue: str) -> int | None:
         """Return how many messages could be leased now, or None if the queue is unknown."""

@@ -28,6 +28,9 @@ _ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes 
 _key_number = attrgetter("key_number")
 _size_bytes = attrgetter("size_bytes")
 _NO_OPTIONS: Final = RowOptions([], {})
+_FIELDS: Final = pb.PublishRequest.DESCRIPTOR.fields_by_name
+_KEYS, _SIZES, _COUNTS = _FIELDS["routing_keys"], _FIELDS["sizes"], _FIELDS["counts"]
+_SINGLE_FIELDS: Final = frozenset((_KEYS, _SIZES, _COUNTS, _FIELDS["producer"], _FIELDS["sequence"], _FIELDS["bodies"]))
 ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
@@ -69,6 +72,9 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
         CallError: the columns are inconsistent, or a field is unknown.
     """
     check_known_fields(request, "frame")
+    if (key := _key_of_single_message(request, len(bodies), parts.body_bytes_max)) is not None:
+        rows = [EnqueueRun(0, 1, len(bodies))]
+        return FrameContent((key,), 1, rows, [], rows, b"", bodies, NO_HEADERS)
     has_headers = request.headers or request.header_numbers
     exchanges: tuple[str, ...] = ()
     if request.destinations or has_options(request):
@@ -79,9 +85,6 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
         options = read_options(request, destinations, list(map(_key_number, rows)))
     else:
         keys = tuple(request.routing_keys[:])
-        if not has_headers and _is_one_valid_message(request, keys, len(bodies), parts.body_bytes_max):
-            rows = [EnqueueRun(0, 1, len(bodies))]
-            return FrameContent(keys, 1, rows, [], rows, b"", bodies, NO_HEADERS)
         _check_keys(keys, exchanges, "routing_keys")
         rows, options = _read_rows(request, len(keys), len(bodies)), _NO_OPTIONS
     headers = _read_headers(request, len(rows)) if has_headers else None
@@ -112,11 +115,19 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
     return FrameContent(keys, messages, rows, rejected, runs, own_sizes, bodies, columns, exchanges, marks)
 
 
-def _is_one_valid_message(request: pb.PublishRequest, keys: Sequence[str], size: int, body_bytes_max: int) -> bool:
-    """Recognise the frame of a client that publishes one message and waits, which needs none of the column checks."""
-    if len(keys) != 1 or len(keys[0]) > limits.QUEUE_NAME_BYTES_MAX or not 0 < size <= body_bytes_max:
-        return False
-    return request.sizes[:] == [size] and request.counts[:] in ([], [1]) and not request.key_numbers
+def _key_of_single_message(request: pb.PublishRequest, size: int, body_bytes_max: int) -> str | None:
+    """Return the routing key if the frame is that of a client that publishes one plain message and waits.
+
+    It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
+    """
+    fields = dict(request.ListFields())
+    if not (0 < size <= body_bytes_max and fields.keys() <= _SINGLE_FIELDS):
+        return None
+    keys, sizes, counts = fields.get(_KEYS, ()), fields.get(_SIZES, ()), fields.get(_COUNTS, (1,))
+    if not (len(keys) == len(sizes) == len(counts) == 1 and sizes[0] == size and counts[0] == 1):
+        return None
+    key: str = keys[0]
+    return key if len(key) <= limits.QUEUE_NAME_BYTES_MAX else None
 
 
 def _check_keys(keys: Sequence[str], exchanges: Sequence[str], field: str) -> None:
