@@ -1,7 +1,7 @@
 """`make bench`: what the cluster does beside what the machine can do, in one run, as markdown.
 
     python -m tests.bench [--only NAME ...] [--seconds N] [--messages N] [--members N] [--directory DIR]
-    python -m tests.bench --only backlog-small backlog-large delays install logins soak [--scale 0.1]
+    python -m tests.bench --only backlog-small backlog-large delays install logins soak [--scale 0.1] [--window S]
 
 Without --only: the short sections, on one cluster. The long ones have a cluster of their own each, and fill gigabytes.
 All members, their disks and the clients share this machine; every process is ended by its pid, also after Ctrl-C.
@@ -64,7 +64,9 @@ async def run(arguments: argparse.Namespace, directory: Path) -> None:
         await run_short(arguments, directory, short, say)
     for name in named:
         if name in LONG_SECTIONS:
-            own = OwnCluster(Report(say), directory, arguments.keep_at, arguments.scale, arguments.members)
+            own = OwnCluster(
+                Report(say), directory, arguments.keep_at, arguments.scale, arguments.members, arguments.window
+            )
             await LONG_SECTIONS[name](own)
             say("")
 
@@ -90,6 +92,7 @@ def main() -> None:
     parser.add_argument("--messages", type=int, default=1_000_000, help="waiting, for `memory`")
     parser.add_argument("--members", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1.0, help="size of the long sections")
+    parser.add_argument("--window", type=float, help="seconds over which `delays` scatters its due times")
     parser.add_argument("--directory", type=Path, help="where the data goes; kept")
     parser.add_argument("--keep-at", type=Path, default=Path(), help="where curves are written")
     arguments = parser.parse_args()

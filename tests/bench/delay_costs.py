@@ -7,6 +7,7 @@ import gc
 import json
 import sys
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
+    Caller,
     DeleteQueue,
     EnqueueFrame,
     EnqueueRun,
@@ -44,6 +46,18 @@ class Costs:
     longest_s: dict[str, tuple[float, float]]  # by operation: elapsed, and CPU time, as others may use this machine
 
 
+def delayed_frames(
+    caller: Caller, first_ms: int, messages: int, body_bytes: int, *, is_mixed: bool = False
+) -> Iterator[EnqueueFrame]:
+    """Yield frames of messages that are due at distinct times, 1 ms apart. `is_mixed` adds up to 6 bytes to each."""
+    runs = tuple(EnqueueRun(0, 1, body_bytes + is_mixed * number % 7) for number in range(FRAME))
+    bodies = memoryview(bytes(sum(run.size_bytes for run in runs)))
+    for start in range(0, messages, FRAME):
+        dues_ms = [first_ms + number * STRIDE % messages for number in range(start, start + FRAME)]
+        marks = tuple(Marks(deliver_at_ms=due_ms) for due_ms in dues_ms)
+        yield EnqueueFrame(caller, ("key",), runs, bodies, True, marks=marks)
+
+
 class TimedFiller(Filler):
     """Notes the longest apply of each type of command."""
 
@@ -58,12 +72,9 @@ class TimedFiller(Filler):
             return super().apply(command)
 
     def schedule(self, messages: int) -> None:
-        """Publish messages that are due at distinct times, 1 ms apart."""
-        first_ms, runs = self.machine.now_ms + FIRST_DUE_MS, (EnqueueRun(0, 1, 8),) * FRAME
-        for start in range(0, messages, FRAME):
-            dues_ms = [first_ms + number * STRIDE % messages for number in range(start, start + FRAME)]
-            marks = tuple(Marks(deliver_at_ms=due_ms) for due_ms in dues_ms)
-            self.apply(EnqueueFrame(self.root, ("key",), runs, memoryview(bytes(8 * FRAME)), True, marks=marks))
+        """Publish small delayed messages."""
+        for frame in delayed_frames(self.root, self.machine.now_ms + FIRST_DUE_MS, messages, 8):
+            self.apply(frame)
         assert self.machine.queue("q").scheduled == messages
 
     def make_due(self, messages: int) -> None:

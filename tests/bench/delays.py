@@ -65,6 +65,9 @@ async def _print_costs(own: OwnCluster, messages: int) -> None:
     own.report.row("resident bytes per message", f"{costs.bytes_per_message:.1f}", "-", BYTES_MAX)
     for operation, seconds in costs.longest_s.items():
         own.report.row(f"longest {operation}, ms", *(f"{each * 1000:.1f}" for each in seconds), PAUSE_MS_MAX)
+    each_us = await run_child("tests.bench.due_costs", str(messages), "8")
+    for step, spent_us in each_us.items():
+        own.report.row(f"{step}, µs per due message", "-", spent_us, "-")
     own.report.say("")
 
 
@@ -88,7 +91,7 @@ async def _measure_idle(broker: sybline.Broker, option: str) -> list[float]:
 async def _measure_scattered(own: OwnCluster, broker: sybline.Broker, messages: int) -> tuple[Sequence[float], int]:
     """Return the lateness of each message, which is infinite if it did not come, and how many are still queued."""
     cluster, began_s = own.cluster, wall_clock_s()
-    first_s, window_s = began_s + PREPARE_S + PREPARE_SCALED_S * own.scale, WINDOW_S * own.scale
+    first_s, window_s = began_s + PREPARE_S + PREPARE_SCALED_S * own.scale, own.window_s or WINDOW_S * own.scale
     dues_s = array("d", (round(first_s + random.random() * window_s, 3) for _ in range(messages)))
     late_s, came = array("d", [math.inf]) * messages, 0
 

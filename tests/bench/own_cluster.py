@@ -21,6 +21,7 @@ class OwnCluster:
     keep_at: Path  # for files that stay when the data is deleted
     scale: float  # share of the section's full size
     members: int
+    window_s: float | None = None  # over which `delays` scatters its messages, if not its default
     _cluster: Cluster | None = field(default=None, init=False)
 
     @property

@@ -1,0 +1,78 @@
+"""The CPU time that one member spends on a delayed message once it is due, by step, without network and disk.
+
+python -m tests.bench.due_costs MESSAGES BODY_BYTES [mixed]     microseconds per message, as JSON
+"""
+
+import asyncio
+import json
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from sybline.api.bodies import BodyReader
+from sybline.api.convert import MessageIds
+from sybline.replication.calls.codec import encode_request
+from sybline.state_machine.commands import Ack, Checkout, EnqueueFrame, PositionRange, Tick
+from sybline.util.process import tune_memory
+from sybline.v1 import streams_pb2 as pb
+from tests.bench.checkpoints import LEASE_MS
+from tests.bench.delay_costs import FIRST_DUE_MS, TimedFiller, delayed_frames
+
+PER_TICK = 100  # 5,000 messages per second cause this many.
+DELIVERED_MAX = 20_000
+READ_S = 60.0
+
+
+class Payloads:
+    """The log entries of the publishes."""
+
+    def __init__(self) -> None:
+        self.by_index: dict[int, bytes] = {}
+
+    def add(self, index: int, frame: EnqueueFrame) -> None:
+        self.by_index[index] = encode_request(1, index, 0, frame)
+
+    async def read_ahead(self, indexes: Sequence[int]) -> int:
+        return len(indexes)
+
+
+@contextmanager
+def _timed(seconds: Counter[str], step: str) -> Iterator[None]:
+    began_s = time.thread_time()
+    yield
+    seconds[step] += time.thread_time() - began_s
+
+
+async def measure(messages: int, body_bytes: int, *, is_mixed: bool = False) -> dict[str, float]:
+    """Return the microseconds of each step for the first messages that are due. `is_mixed` varies their sizes."""
+    filler, payloads, seconds = TimedFiller(), Payloads(), Counter[str]()
+    machine, root = filler.machine, filler.root
+    first_ms = machine.now_ms + FIRST_DUE_MS
+    for frame in delayed_frames(root, first_ms, messages, body_bytes, is_mixed=is_mixed):
+        filler.apply(frame)
+        payloads.add(filler.index, frame)
+    reader = BodyReader(payloads.by_index.__getitem__, payloads.read_ahead, MessageIds("bench"), lambda: machine)
+    filler.index += first_ms - machine.now_ms
+    delivered = 0
+    while delivered < min(messages, DELIVERED_MAX):
+        filler.index += PER_TICK - 3  # Each entry takes 1 ms.
+        with _timed(seconds, "tick"):
+            filler.apply(Tick())
+        with _timed(seconds, "lease"):
+            leased = filler.apply(Checkout(root, "q", 10_000, 1 << 30, LEASE_MS)).deliveries
+        with _timed(seconds, "bodies"):
+            async for columns in reader.read_columns("q", *machine.dead_letters("q", leased), within_s=READ_S):
+                columns.fill(pb.ConsumeResponse(), int)
+                delivered += sum(columns.counts)
+        ranges = tuple(PositionRange(*each) for each in sorted((each.position, each.count) for each in leased))
+        with _timed(seconds, "ack"):
+            filler.apply(Ack(root, "q", ranges, True, is_final=True))
+    assert machine.queue("q").counters.settled == delivered
+    return {step: round(each / delivered * 1e6, 1) for step, each in seconds.items()}
+
+
+if __name__ == "__main__":
+    tune_memory()
+    print(json.dumps(asyncio.run(measure(int(sys.argv[1]), int(sys.argv[2]), is_mixed=sys.argv[3:] == ["mixed"]))))
