@@ -220,6 +220,19 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             self._tick()
 
     @rule(rng=RANDOMS)
+    def requeue_into_a_full_queue(self, rng: Random) -> None:
+        """If its limits exclude unacked messages, the last publishes find the queue above them (Q-2)."""
+        names = [name for name, queue in self.model.queues.items() if queue.policy.limits_exclude_unacked]
+        caller, name = rng.choice(self.consumers), rng.choice(names or QUEUES)
+        publishes = c.EnqueueBatch((batch(self.replicas.root, (name, b"12")),) * 4)
+        self._apply(c.Subscribe(caller, name, caller.consumer, ""))
+        for command in (publishes, c.Checkout(caller, name, 30, limits.MIB, 20_000), publishes):
+            self._apply(command)
+        self._apply(c.CloseSession(caller))
+        self.replicas.login(caller.user, caller.consumer.decode())
+        self._apply(publishes)
+
+    @rule(rng=RANDOMS)
     def take_over(self, rng: Random) -> None:
         """One subscriber leaves while it holds messages, and another one comes."""
         tracked = [name for name, queue in self.model.queues.items() if queue.is_tracked]
