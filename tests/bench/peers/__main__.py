@@ -3,6 +3,7 @@
     python -m tests.bench.peers [--plan NAME] [--only NAME ...] [--release COMMIT] [--seconds N] [--series N]
 
 Each broker gets three members on this machine, one broker after the other, and the same work from its own clients.
+`sybline-amqp` is Sybline's AMQP listener with the client code that RabbitMQ gets.
 Peers and the Python of Sybline's image are installed into build/peers. What cannot be installed is named and left out.
 The exit status is 1 if a measurement failed or the time ran out.
 """
@@ -49,13 +50,17 @@ def install(names: Collection[str], python: Path, release: str | None) -> dict[s
     if release:
         makes["release"] = functools.partial(Sybline, python, release)
     peers = set(names) - set(plans.OURS)
-    if peers and _installed(installing.install_python_clients, "all peers") is None:
+    if peers and _installed(installing.install_python_clients, "all peers, and Sybline over AMQP") is None:
         peers.clear()
+    if "sybline-amqp" in peers:
+        from tests.bench.peers.sybline_amqp import SyblineAmqp
+
+        makes["sybline-amqp"] = functools.partial(SyblineAmqp, python)
     if "rabbitmq" in peers and (directory := _installed(installing.install_rabbitmq, "RabbitMQ")):
         from tests.bench.peers.rabbitmq import RabbitMQ
 
         makes["rabbitmq"] = lambda: RabbitMQ(directory)
-    if peers - {"rabbitmq"} and (server := _installed(installing.install_nats_server, "JetStream")):
+    if peers - set(plans.OVER_AMQP) and (server := _installed(installing.install_nats_server, "JetStream")):
         from tests.bench.peers.jetstream import JetStream
 
         makes["jetstream-always"] = lambda: JetStream(server, syncs=True)
@@ -95,6 +100,7 @@ class Run:
         directory.mkdir()
         try:
             await broker.start(directory)
+            tell(await _pids(broker))
             for number, scenario in enumerate(scenarios, 1):
                 if not await self._measure(broker, scenario) or scenario.spoils_cluster:
                     return scenarios[number:]
@@ -112,7 +118,7 @@ class Run:
             self._fail(f"{broker.title}, {scenario.name}", error)
             return False
         for row, value in values.items():
-            self.results[Column(broker.title, broker.kind), row].append(value)
+            self.results[Column(broker.title, broker.kind, broker.protocol), row].append(value)
         return True
 
     def _fail(self, what: str, error: BaseException) -> None:
@@ -122,11 +128,16 @@ class Run:
         tell(self.failures[-1])
 
 
+async def _pids(broker: Broker) -> str:
+    """Return the line that a profiler needs."""
+    return f"pids, the leader first: {' '.join(str(member.pid) for member in await broker.members())}"
+
+
 async def hold(broker: Broker, setup: Setup) -> None:
     """Run a cluster until Ctrl-C, and print what a profiler and the load program need."""
     try:
         await broker.start(setup.directory)
-        say(f"pids, the leader first: {' '.join(str(member.pid) for member in await broker.members())}")
+        say(await _pids(broker))
         say(shlex.join(await fleet.command(broker, setup.go_program("fleet"))))
         await asyncio.Event().wait()
     finally:
@@ -178,7 +189,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--release", type=_commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), help="runs of each measurement")
-    parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=45, help="time limit (default: 45)")
+    parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
     parser.add_argument("--docs", action="store_true", help="replace the tables of performance.md and sizing.md")

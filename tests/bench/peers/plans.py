@@ -7,9 +7,11 @@ from tests.bench.peers.celery_tasks import CELERY
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
 from tests.bench.peers.scenarios import ONE_PROGRAM, Scenario
 
-BROKERS = ("sybline", "release", "jetstream-always", "rabbitmq", "jetstream")
+BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
 SCENARIOS = (*FLOWS, *ONE_PROGRAM, CELERY, *MANY_CONSUMERS)  # in the order in which they run
-OURS, SYNCING = BROKERS[:2], BROKERS[:4]
+OURS, SYNCING = BROKERS[:2], BROKERS[:5]
+OVER_AMQP = ("sybline-amqp", "rabbitmq")
+MAIN_ROWS = ("fleet-1", "fleet-20", "rate-1000", "one")
 
 
 @dataclass(frozen=True)
@@ -24,7 +26,7 @@ class Part:
 Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
     "headline": (
-        Part(SYNCING, ("fleet-1", "fleet-20", "rate-1000", "one")),
+        Part((*OURS, "jetstream-always", "rabbitmq"), MAIN_ROWS),
         Part(OURS, ("tasks-1024", "send-1k", "send-100", "backlog")),
         Part(("sybline", "rabbitmq"), ("failover",)),
     ),
@@ -37,10 +39,14 @@ PLANS: dict[str, Plan] = {
         Part(("sybline", "jetstream-always", "rabbitmq"), ("idle",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
+    "amqp": (
+        Part((*OVER_AMQP, "jetstream-always"), MAIN_ROWS),
+        Part(OVER_AMQP, ("send-1k", "backlog", "celery")),
+    ),
     "all": (
         Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
         Part(BROKERS, [each.name for each in ONE_PROGRAM]),
-        Part(("sybline", "jetstream-always", "rabbitmq"), ("failover",)),
+        Part(("sybline", "jetstream-always", *OVER_AMQP), ("failover",)),
         Part(("sybline",), ("consumers",), series=1),
     ),
 }

@@ -12,6 +12,7 @@ from tests.bench.peers.table import Row
 
 PYTHON, GO = "Python", "Go"
 LIGHT = "Light load"
+BULK_TABLES = {language: f"{language} clients" for language in (PYTHON, GO)}
 FIGURE_S = 1.0
 FIGURE_S_MAX = 30.0  # besides the time that was asked for
 QUEUE = "bench"
@@ -75,7 +76,7 @@ def _with_each_client(figure: Figure) -> Scenario:
 
 def _in_table(row: Row, figure: Figure, language: str) -> Row:
     if figure.is_bulk:
-        return replace(row, table=f"{language} clients")
+        return replace(row, table=BULK_TABLES[language])
     return replace(row, title=f"{language}: {row.title}", table=LIGHT)
 
 

@@ -16,15 +16,13 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 QUEUE_SIZE = 2_000_000_000
 
 
-class Sybline:
-    """Three members with their default settings, of this tree or of a commit. The clients are always this tree's."""
+class SyblineMembers:
+    """The cluster half of `Broker`: three members with their default settings, of this tree or of a commit."""
 
-    protocol = "sybline"
     user, password = ADMIN, ADMIN_PASSWORD
 
-    def __init__(self, python: Path, commit: str | None = None) -> None:
-        self.title = f"Sybline {commit}" if commit else "Sybline"
-        self.kind: Kind = "release" if commit else "ours"
+    def __init__(self, python: Path, commit: str | None = None, *, amqp: bool = False) -> None:
+        self._amqp = amqp
         self._python = python
         self._commit = commit
         self._cluster: Cluster | None = None
@@ -32,7 +30,7 @@ class Sybline:
         self._leader_id = 0
 
     async def start(self, directory: Path) -> None:
-        self._cluster = Cluster(directory, members=MEMBERS)
+        self._cluster = Cluster(directory, members=MEMBERS, amqp=self._amqp)
         source = releases.installed(self._commit).source if self._commit else ROOT
         releases.write_program(directory / "sybline", source, self._python, "-m sybline ")
         for member in self._cluster.members.values():
@@ -53,11 +51,26 @@ class Sybline:
         self._leader_id = await self._cluster.wait_leader()
         self._leader = self._cluster[self._leader_id].address
         ordered = sorted(self._cluster.members.values(), key=lambda member: member.id != self._leader_id)
-        return [Node(member.address, member.process.pid) for member in ordered if member.process]
+        return [
+            Node(f"127.0.0.1:{member.amqp_port}" if self._amqp else member.address, member.process.pid)
+            for member in ordered
+            if member.process
+        ]
 
     async def log_index(self) -> float | None:
         assert self._cluster is not None
         return (await self._cluster.metrics(self._leader_id))["sybline_raft_applied_index"]  # a follower may lag
+
+
+class Sybline(SyblineMembers):
+    """Sybline over gRPC. The clients are always this tree's."""
+
+    protocol = "sybline"
+
+    def __init__(self, python: Path, commit: str | None = None) -> None:
+        super().__init__(python, commit)
+        self.title = f"Sybline {commit}" if commit else "Sybline"
+        self.kind: Kind = "release" if commit else "ours"
 
     async def celery_url(self) -> str | None:
         return await self.address("")

@@ -1,13 +1,15 @@
 """The tables: medians with their ranges, and ratios to the best peer that fsyncs and to a release. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 from typing import Literal
 
 from tests.bench.report import Report
 
-Kind = Literal["ours", "release", "peer", "unsafe"]  # a peer fsyncs before each confirm; an unsafe one does not
+# Sybline is "ours" over gRPC and "amqp" over AMQP. A peer fsyncs before each confirm; an unsafe one does not.
+Kind = Literal["ours", "amqp", "release", "peer", "unsafe"]
+AMQP = "rabbitmq"  # the protocol, as the Go programs name it
 COUNTS = ("/s", "consumers")  # units in which more is better
 
 
@@ -31,7 +33,30 @@ class Column:
 
     title: str
     kind: Kind
+    protocol: str = ""
 
+
+@dataclass(frozen=True)
+class Ratio:
+    """A column that compares Sybline with the best of some other brokers."""
+
+    title: str
+    ours: Kind
+    others: Kind
+    protocol: str = ""  # if only the brokers with this protocol count
+
+    def sides(self, columns: Collection[Column]) -> tuple[list[Column], list[Column]]:
+        """Return Sybline's column and those that it is compared with, as far as they exist."""
+        ours = [column for column in columns if column.kind == self.ours]
+        return ours, [each for each in columns if each.kind == self.others and self.protocol in ("", each.protocol)]
+
+
+RATIOS = (
+    Ratio("Ratio", "ours", "peer"),
+    Ratio("Ratio to the release", "ours", "release"),
+    Ratio("AMQP ratio", "amqp", "peer"),
+    Ratio("AMQP to RabbitMQ", "amqp", "peer", AMQP),
+)
 
 Results = Mapping[tuple[Column, Row], Sequence[float]]  # one value of each series
 
@@ -53,14 +78,13 @@ def write_all(report: Report, rows: Sequence[Row], results: Results) -> None:
 
 def write(report: Report, columns: Sequence[Column], rows: Sequence[Row], results: Results) -> None:
     """Write a table of what was measured."""
-    kinds = [kind for kind in ("peer", "release") if any(column.kind == kind for column in columns)]
-    ratios = ("Ratio" if kind == "peer" else "Ratio to the release" for kind in kinds)
-    report.table("", *(column.title for column in columns), *ratios)
+    ratios = [ratio for ratio in RATIOS if all(ratio.sides(columns))]
+    report.table("", *(column.title for column in columns), *(ratio.title for ratio in ratios))
     for row in rows:
         cells = [_cell(row, results.get((column, row), ())) for column in columns]
         if any(cell != "-" for cell in cells):
             title = f"{row.title}, {row.unit}" if row.unit else row.title
-            report.row(title, *cells, *(_ratio(row, columns, results, kind) for kind in kinds))
+            report.row(title, *cells, *(_ratio(row, columns, results, ratio) for ratio in ratios))
 
 
 def _cell(row: Row, values: Sequence[float]) -> str:
@@ -74,11 +98,10 @@ def _number(row: Row, value: float) -> str:
     return f"{value:,.0f}" if row.unit in COUNTS or value >= 10 else f"{value:.2f}"
 
 
-def _ratio(row: Row, columns: Sequence[Column], results: Results, kind: str) -> str:
-    """Return how many times better Sybline is than the best column of a kind: a higher rate, or a lower cost."""
+def _ratio(row: Row, columns: Sequence[Column], results: Results, ratio: Ratio) -> str:
+    """Return how many times better Sybline is than the best of the others: a higher rate, or a lower cost."""
     medians = {column: median(results[column, row]) for column in columns if results.get((column, row))}
-    ours = [value for column, value in medians.items() if column.kind == "ours"]
-    others = [value for column, value in medians.items() if column.kind == kind]
+    ours, others = ([medians[column] for column in side] for side in ratio.sides(medians))
     if not ours or not others:
         return "-"
     better, worse = (ours[0], max(others)) if row.more_is_better else (min(others), ours[0])
