@@ -1,6 +1,6 @@
 """`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
-    python -m tests.chaos [--fleet | --features] [--power-loss] [--rounds full|quick|leaders|N] [--seed S]
+    python -m tests.chaos [--fleet | --features | --amqp] [--power-loss] [--rounds full|quick|leaders|N] [--seed S]
         [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
@@ -8,7 +8,8 @@ times, and does nothing else. With power loss (`make power`) there are kills onl
 what was not synced is lost. The seed fixes the faults and their order, not the moments: processes are real. Exit status
 1: something forbidden was found, or the run did too little to count. With `--fleet`, the load is about 200 pods of
 three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
-once and has a checker of its own; its full run has ten rounds.
+once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
+has 18 rounds.
 """
 
 import argparse
@@ -20,7 +21,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.chaos import features
+from tests.chaos import amqp_run, features
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
@@ -46,6 +47,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.chaos", description=__doc__)
     parser.add_argument("--fleet", action="store_true", help="the load of many pods")
     parser.add_argument("--features", action="store_true", help="a load with all delivery features")
+    parser.add_argument("--amqp", action="store_true", help="a load of AMQP clients")
     parser.add_argument("--power-loss", action="store_true", help="who is killed loses its power")
     parser.add_argument("--rounds", default="full", help="full, quick, leaders or N kills")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000))
@@ -54,6 +56,8 @@ def main() -> int:
     plan = plan_of(arguments.rounds, power_loss=arguments.power_loss)
     if arguments.features and (arguments.fleet or arguments.power_loss):
         parser.error("--features cannot be combined with --fleet or --power-loss")
+    if arguments.amqp and (arguments.fleet or arguments.features or arguments.power_loss):
+        parser.error("--amqp cannot be combined with --fleet, --features or --power-loss")
     if arguments.fleet:
         plan = replace(plan, load=FLEET_LOAD, fleet=FleetSize())
     directory = arguments.directory or Path(tempfile.mkdtemp(prefix="sybline-chaos-"))
@@ -62,11 +66,14 @@ def main() -> int:
     if arguments.features:
         plan = features.PLAN if arguments.rounds == "full" else plan
         outcome = asyncio.run(features.run_features(directory, plan, arguments.seed))
+    elif arguments.amqp:
+        plan = amqp_run.PLAN if arguments.rounds == "full" else plan
+        outcome = asyncio.run(amqp_run.run_amqp(directory, plan, arguments.seed))
     else:
         outcome = asyncio.run(run_chaos(directory, plan, arguments.seed, power=arguments.power_loss))
     print(outcome.summary())
     # A member that reads its whole disk again after a power loss takes time from the others.
-    is_good = outcome.is_clean if arguments.power_loss or arguments.features else outcome.is_good
+    is_good = outcome.is_clean if arguments.power_loss or arguments.features or arguments.amqp else outcome.is_good
     verdict = "clean" if is_good else "NOT CLEAN"
     print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
     return 0 if is_good else 1

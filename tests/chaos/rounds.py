@@ -5,6 +5,7 @@ import random
 import time
 from dataclasses import dataclass, field, replace
 
+from tests.chaos.amqp_load import AmqpLoad
 from tests.chaos.feature_load import FeatureLoad
 from tests.chaos.fleet import FLEET_LOAD, SMALL_FLEET, FleetSize
 from tests.chaos.power import Power
@@ -81,7 +82,7 @@ class Chaos:
     """Carries out rounds on a cluster under load."""
 
     cluster: Cluster
-    load: Load | FeatureLoad
+    load: Load | FeatureLoad | AmqpLoad
     plan: Plan
     rng: random.Random
     power: Power | None = None  # then who is killed loses it

@@ -5,7 +5,7 @@ from pathlib import Path
 import aio_pika
 from aio_pika.exceptions import AMQPError
 
-from tests.bench.peers.amqp import AmqpClients
+from tests.bench.peers.amqp_clients import AmqpClients
 from tests.bench.peers.brokers import MEMBERS, Node
 from tests.bench.peers.installing import RABBITMQ
 from tests.bench.peers.rabbitmq_nodes import RabbitMQNodes

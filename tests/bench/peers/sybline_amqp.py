@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.bench.peers.amqp import AmqpClients
+from tests.bench.peers.amqp_clients import AmqpClients
 from tests.bench.peers.sybline import SyblineMembers
 from tests.bench.peers.table import Kind
 
