@@ -13,6 +13,7 @@ class KnownFailure(NamedTuple):
 BOTH = ("sybline", "rabbitmq")
 KNOWN_FAILURES = (
     KnownFailure("aio-pika", "::test_big_message", "22 MB is over Sybline's 4 MiB and RabbitMQ's 16 MiB", BOTH),
+    KnownFailure("aio-pika", "::test_leak_unclosed_channel", "asserts that the client frees its own objects", BOTH),
 )
 
 

@@ -48,7 +48,7 @@ def run_aio_pika(broker: Broker, work_dir: Path, selection: Selection) -> Outcom
     _replace(tests / "tests/test_amqp.py", '"direct"', 'os.environ["PYTEST_XDIST_WORKER"]')
     _replace(tests / "tests/test_amqp.py", "import asyncio\n", "import asyncio, os\n")
     arguments = ["tests", *(f"--ignore=tests/{name}" for name in AIO_PIKA_LEFT_OUT)]
-    arguments += ["-n", str(AIO_PIKA_WORKERS), "--dist", "loadgroup"]
+    arguments += ["-n", str(AIO_PIKA_WORKERS)]
     with _closed_address() as closed:
         _replace(tests / "tests/test_amqp.py", "localhost:9999", closed)
         return _pytest(broker, tests, selection, arguments)

@@ -5,37 +5,45 @@ import os
 from pathlib import Path
 
 import pytest
+from xdist.remote import Producer
+from xdist.scheduler import LoadScopeScheduling
 
 _outcomes: dict[str, str] = {}
 
 
-@pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
+class BySharedNames(LoadScopeScheduling):
+    """Sends the tests of aio-pika that use the same queue names to one worker.
+
+    `--dist loadgroup` would do, but xdist 3.8 ignores the groups under pytest 9.2.
+    """
+
+    def _split_scope(self, nodeid: str) -> str:
+        file, *_, function = nodeid.partition("[")[0].split("::")
+        if file.endswith(("/test_amqp.py", "/test_amqp_robust.py")):
+            return function
+        return "rpc" if "rpc" in file else file
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> BySharedNames:
+    return BySharedNames(config, log)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
     selection = json.loads(Path(os.environ["SUITE_SELECTION"]).read_text())
     ids, left_out = selection["ids"], selection["left_out"]
 
     def is_wanted(item: pytest.Item) -> bool:
-        return not (left_out and left_out in item.nodeid.lower()) and (ids is None or item.nodeid in ids)
+        test = item.nodeid
+        return not (left_out and left_out in test.lower()) and (ids is None or test in ids)
 
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
     items[:] = filter(is_wanted, items)
-    for item in items:
-        item.add_marker(pytest.mark.xdist_group(_group(item)))
-
-
-def _group(item: pytest.Function) -> str:
-    """Return the same name for tests of aio-pika that use the same queue names, and so cannot run concurrently."""
-    if item.path.name in ("test_amqp.py", "test_amqp_robust.py"):
-        return item.originalname
-    return "rpc" if "rpc" in item.path.name else item.path.stem
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     if "PYTEST_XDIST_WORKER" in os.environ:
         return
     test = report.nodeid
-    if test.rfind("@") > test.rfind("]"):  # xdist appends the group
-        test = test.rpartition("@")[0]
     if (report.when == "call" or not report.passed) and _outcomes.get(test) != "failed":
         _outcomes[test] = report.outcome
         with Path(os.environ["SUITE_OUTCOMES"]).open("a") as file:  # a later line overrides an earlier one
