@@ -195,6 +195,7 @@ AMQP_CONNECTIONS_MAX: Final = 50_000  # The largest value of `amqp.max_connectio
 AMQP_OPEN_FILES_RATIO: Final = 0.4  # AMQP uses at most this fraction of the open files that are left for clients.
 AMQP_FRAME_BYTES_MAX: Final = 128 * KIB  # The largest AMQP frame.
 AMQP_CHANNELS_MAX: Final = 2_047  # The most channels of a connection.
+AMQP_CONSUMERS_MAX: Final = 50_000  # A member with this many consumers accepts no further AMQP consumer.
 AMQP_HEARTBEAT_S: Final = 60  # The heartbeat timeout that a member proposes.
 AMQP_TABLE_DEPTH_MAX: Final = 32  # The deepest nesting of field tables and arrays.
 AMQP_PREFETCH_MAX: Final = 65_535  # The most unacked messages of a consumer, also with a prefetch of 0.

@@ -6,7 +6,7 @@ even if its member does not report it, but then without its address and prefetch
 """
 
 import asyncio
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -14,7 +14,14 @@ from urllib.parse import unquote
 
 from sybline.api.call import Call
 from sybline.api.context import ApiContext
-from sybline.delivery.consumer_reports import REPORT_INTERVAL_S, ConsumerInfo, query_note, read_response, report_notes
+from sybline.delivery.consumer_reports import (
+    REPORT_INTERVAL_S,
+    ConsumerInfo,
+    count_note,
+    query_note,
+    read_response,
+    report_notes,
+)
 from sybline.errors import SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
@@ -48,6 +55,7 @@ class ConsumerDirectory:
         self._clock = parts.clock
         self._reported = parts.polls.consumers
         self._streams: dict[_Key, _Stream] = {}
+        self._stream_counts = Counter[str]()  # By queue.
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
         self._unreported: set[_Key] = set()
         self._closed: list[ConsumerInfo] = []  # Streams that the leader still lists.
@@ -57,15 +65,21 @@ class ConsumerDirectory:
         """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
         key = (queue, consumer)
         self._streams[key] = _Stream(self._describe(call, key, is_stream=True, prefetch=0), prefetch)
+        self._stream_counts[queue] += 1
         self._unreported.add(key)
 
     def stream_closed(self, queue: str, consumer: bytes) -> None:
         """Stop tracking a stream. It may have failed before `stream_opened`."""
         key = (queue, consumer)
         stream = self._streams.pop(key, None)
+        if stream is None:
+            return
+        self._stream_counts[queue] -= 1
+        if not self._stream_counts[queue]:
+            del self._stream_counts[queue]
         if key in self._unreported:
             self._unreported.remove(key)
-        elif stream is not None:
+        else:
             stream.info.is_closed = True
             self._closed.append(stream.info)
 
@@ -126,6 +140,22 @@ class ConsumerDirectory:
         return self._reported.on_note(note)
 
     # --- listing ---
+    async def count_streams(self, call: Call, queue: str) -> int:
+        """Catch up with the leader, and return the number of consumers of a queue that do not poll.
+
+        Unless the queue tracks its consumers, those of other members count as of their last report.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        note = count_note(queue, self._log.status().member)
+        elsewhere = int.from_bytes(await self._log.barrier(deadline_s=call.remaining_s(), note=note))
+        machine = self._machine()
+        subscribed = machine.subscription_count(queue)
+        if subscribed or machine.queue_policy(queue).tracks_consumers:
+            return subscribed
+        return elsewhere + self._stream_counts[queue]
+
     async def list_consumers(self, call: Call, queue: str) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, TypeAlias
 
 from sybline import limits
+from sybline.api.header_sets import read_header_set
 from sybline.api.wall_time import ToWall
 from sybline.state_machine.labels import Label
 from sybline.state_machine.queues.deaths import DeadLetterInfo
@@ -100,7 +101,7 @@ class Columns:
                 self._add_attempts(response)
                 break
         if any(self.headers):
-            response.headers.extend(map(pb.Headers.FromString, self.headers))
+            response.headers.extend(map(read_header_set, self.headers))
             if len(self.headers) > 1:
                 response.header_numbers.extend(self.header_numbers)
         if self._has_labels:

@@ -251,6 +251,9 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.KEY_NOT_FOUND: _key_not_found,
     Reason.EXCHANGE_NOT_FOUND: _text("NOT_FOUND", "exchange does not exist: {0}"),
     Reason.EXCHANGE_EXISTS: _exchange_exists,
+    Reason.EXCHANGE_INTERNAL: _text(
+        "PERMISSION_DENIED", "exchange {0} is internal: publish to one that is bound to it"
+    ),
     Reason.INVALID_PATTERN: _invalid_pattern,
     Reason.UNROUTABLE: _text("NOT_FOUND", "exchange {0} routes the key {1} to no queue"),
     Reason.QUEUE_EXISTS: _queue_exists,

@@ -12,6 +12,7 @@ from sybline.api.context import ApiContext
 from sybline.api.error_mapping import rejection_error
 from sybline.api.errors import call_error, no_session
 from sybline.api.password_callers import PasswordCallers
+from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
@@ -37,8 +38,9 @@ class Gate:
         self._log = parts.log
         self._machine = parts.machine
         self.multiplexer = Multiplexer(parts.log, parts.machine, parts.clock)
+        self.consumers = Consumers(self.multiplexer, parts.log, parts.machine, parts.clock)
         self._stored = parts.stored_sessions
-        self._password_callers = PasswordCallers(parts)
+        self.passwords = PasswordCallers(parts)
         self._cluster_id = parts.cluster_id
         self._has_audit_log = parts.has_audit_log
 
@@ -54,7 +56,7 @@ class Gate:
         token = call.token()
         if token is None:
             if isinstance(call.context, HttpContext) and call.context.password is not None:
-                return await self._password_callers.find_caller(call, *call.context.password)
+                return await self.passwords.find_caller(call, *call.context.password)
             raise no_session(self._cluster_id)
         caller = await self._look_up(*token)
         if caller is None:

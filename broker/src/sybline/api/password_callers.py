@@ -50,6 +50,22 @@ class PasswordCallers:
             CallError: UNAUTHENTICATED for a wrong name or password, RESOURCE_EXHAUSTED from the login throttle, or
                 FAILED_PRECONDITION if the cluster cannot provide such a caller.
         """
+        credential = await self.authenticate(call, username, password)
+        if self._machine().version < SINCE_VERSION:
+            text = "a password is accepted once all members are upgraded; until then, log in and send the token"
+            raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
+        caller = self._machine().password_caller(credential)
+        if caller is None:
+            text = "the password session of this user was ended too often; end all sessions of the user, or use a token"
+            raise call_error("FAILED_PRECONDITION", text, reason="LIMIT")
+        return caller
+
+    async def authenticate(self, call: Call, username: str, password: str) -> Credential:
+        """Return the user's credential if the password is correct. AMQP logins use this too.
+
+        Raises:
+            CallError: UNAUTHENTICATED for a wrong name or password, or RESOURCE_EXHAUSTED from the login throttle.
+        """
         username = trim(username)
         try:
             check_credentials(mq_pb2.Credentials(username=username, password=password))
@@ -65,14 +81,7 @@ class PasswordCallers:
                 if has_to_wait:  # Other guesses may fail during the wait.
                     self._credentials.check_throttle(call, username)
                 credential = self._check_cache(call, username, password) or await self._verify(call, username, password)
-        if self._machine().version < SINCE_VERSION:
-            text = "a password is accepted once all members are upgraded; until then, log in and send the token"
-            raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
-        caller = self._machine().password_caller(credential)
-        if caller is None:
-            text = "the password session of this user was ended too often; end all sessions of the user, or use a token"
-            raise call_error("FAILED_PRECONDITION", text, reason="LIMIT")
-        return caller
+        return credential
 
     def _check_cache(self, call: Call, username: str, password: str) -> Credential | None:
         """Return the user's credential if this password was verified against it."""

@@ -122,7 +122,7 @@ class ApiServer:
             reserved_files: File descriptors to leave for the clients of other listeners.
             die: Called if gRPC stops by itself, in which case it closes its port without raising an error.
         """
-        self._parts = parts
+        self.parts = parts
         self._host = host
         self._reflection = reflection
         self._connection_age_s = connection_age_s
@@ -133,9 +133,9 @@ class ApiServer:
         self._server: grpc.aio.Server | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die
-        self._gate = Gate(parts)
-        self._dispatcher = Dispatcher(parts, self._gate)
-        self._bodies = BodyReader(
+        self.gate = Gate(parts)
+        self._dispatcher = Dispatcher(parts, self.gate)
+        self.bodies = BodyReader(
             parts.log.payload,
             parts.log.read_ahead,
             MessageIds(parts.cluster_id),
@@ -143,14 +143,15 @@ class ApiServer:
             cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
         )
         self._long_calls = LongCalls(parts)
+        self.directory = self._long_calls.consumers
         self._streams = StreamsService(
-            parts, self._gate, self._dispatcher, self._bodies, self._long_calls, age_s=connection_age_s
+            parts, self.gate, self._dispatcher, self.bodies, self._long_calls, age_s=connection_age_s
         )
 
     @property
     def request_bytes_max(self) -> int:
         """Return the size of the largest request."""
-        return self._parts.request_bytes_max
+        return self.parts.request_bytes_max
 
     async def start(self) -> None:
         """Start listening and serving calls.
@@ -161,8 +162,8 @@ class ApiServer:
         server = grpc.aio.server(
             options=(
                 *OPTIONS,
-                ("grpc.max_receive_message_length", self._parts.read_bytes_max),
-                ("grpc.http2.lookahead_bytes", self._parts.in_flight.budget.unread_bytes),
+                ("grpc.max_receive_message_length", self.parts.read_bytes_max),
+                ("grpc.http2.lookahead_bytes", self.parts.in_flight.budget.unread_bytes),
                 _connections_limit(self._reserved_files),
                 *_connection_age(self._connection_age_s),
             ),
@@ -171,13 +172,11 @@ class ApiServer:
         )
         server.add_generic_rpc_handlers(
             (
-                build_mq_service(self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls),
-                *build_admin_services(
-                    self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls.consumers
-                ),
+                build_mq_service(self.parts, self.gate, self._dispatcher, self.bodies, self._long_calls),
+                *build_admin_services(self.parts, self.gate, self._dispatcher, self.bodies, self.directory),
                 self._streams,
-                build_messaging_service(self._parts, self._gate, self._dispatcher, self._bodies, self._long_calls),
-                BackupsService(self._parts, self._gate, self._dispatcher, self._long_calls),
+                build_messaging_service(self.parts, self.gate, self._dispatcher, self.bodies, self._long_calls),
+                BackupsService(self.parts, self.gate, self._dispatcher, self._long_calls),
                 self._open_services(),
             )
         )
@@ -186,7 +185,7 @@ class ApiServer:
         self._server = server
         self._tasks = [
             supervise(_wait_for_termination(server), name="client API", die=self._die),
-            supervise(self._long_calls.consumers.keep_reporting(), name="consumer reports", die=self._die),
+            supervise(self.directory.keep_reporting(), name="consumer reports", die=self._die),
         ]
 
     async def dispatch(self, path: str, context: Context) -> bytes | CallError:

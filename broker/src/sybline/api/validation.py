@@ -13,6 +13,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sybline import limits
 from sybline.api.errors import BYTES_MAX, CallError, Word, call_error
+from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.v1 import mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.
@@ -69,6 +70,13 @@ def check_exchange_name(name: str, *, field: str, what: str = "exchange name") -
     _check_name(name, what, field, limits.QUEUE_NAME_BYTES_MAX)
     if "/" in name:
         raise invalid(field, "{} must not contain '/': {}", Word(what), name)
+
+
+def check_new_exchange_name(name: str, *, field: str) -> None:
+    """Check the name of an exchange that is to be created. Two names stand for the default exchanges."""
+    check_exchange_name(name, field=field)
+    if name in (BY_QUEUE_NAME, ROUTING_KEYS_ALIAS):
+        raise invalid(field, "exchange name {} is reserved: choose another one", name)
 
 
 def check_binding_key(key: str, *, field: str) -> None:

@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.api.in_flight import InFlight
 from sybline.api.server import ApiServer
+from sybline.app.amqp_listener import build_amqp_server, fit_amqp_connections
 from sybline.app.http_listeners import HttpListeners, count_rest_ports, fit_rest_connections
 from sybline.app.readiness import why_not_ready
 from sybline.auth.passwords import PasswordHasher
@@ -102,6 +103,7 @@ class MemberProcess:
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
         self._rest_capacity = fit_rest_connections(settings)
+        self._amqp_capacity = fit_amqp_connections(settings)
         self._api = self._build_api(polls)
         self._http = HttpListeners(
             self._live,
@@ -111,6 +113,9 @@ class MemberProcess:
             capacity=self._rest_capacity,
             tls=None if self._tls is None else self._tls.http_context,
         )
+        self._amqp = build_amqp_server(settings, self._api, self._tls, capacity=self._amqp_capacity)
+        if self._amqp is not None:
+            self._metrics.watch_amqp(self._amqp.count)
         definitions = load_definitions(settings.definitions_file)
         self._takeover = ConfigurationApplier(
             self._member,
@@ -156,6 +161,9 @@ class MemberProcess:
                 await server.start()
                 # Otherwise, if the start fails during a probe, the last line of the log is about the probe.
                 undo.push_async_callback(server.stop)
+            if self._amqp is not None:
+                self._amqp.bind()
+                undo.callback(self._amqp.stop_listening)
             await self._member.start()
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
@@ -165,6 +173,8 @@ class MemberProcess:
             undo.pop_all()
         self._is_started = True
         self._http.rest.requests.open()
+        if self._amqp is not None:
+            self._amqp.start()
         log.info("member_started", member=self._member.status().member)
 
     async def become_ready(self) -> None:
@@ -243,7 +253,8 @@ class MemberProcess:
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
         self._http.close_rest_port()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
-        await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s))
+        amqp = () if self._amqp is None else (self._amqp.drain(left_s),)
+        await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s), *amqp)
         if failing is not None:
             failing.cancel()
         await self._member.stop()
@@ -288,7 +299,7 @@ class MemberProcess:
             reflection=settings.grpc.reflection,
             connection_age_s=settings.grpc.connection_age_s,
             credentials=None if self._tls is None else self._tls.grpc_credentials(),
-            reserved_files=self._rest_capacity * count_rest_ports(settings),
+            reserved_files=self._rest_capacity * count_rest_ports(settings) + self._amqp_capacity,
         )
 
     def _api_parts(self, polls: RecentPolls) -> ApiContext:

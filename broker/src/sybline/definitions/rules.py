@@ -8,6 +8,7 @@ from sybline.api.validation import (
     check_binding_key,
     check_dead_letter_target,
     check_exchange_name,
+    check_new_exchange_name,
     check_queue_name,
     check_role_document,
     check_routing_key,
@@ -36,7 +37,7 @@ def check_rules(where: str, wanted: Definitions) -> None:
 
 
 def _check_exchange(name: str, exchange: Definition) -> None:
-    check_exchange_name(name, field="name")
+    check_new_exchange_name(name, field="name")
     if exchange.get("alternate"):
         check_exchange_name(exchange["alternate"], field="alternate")
     for binding in exchange.get("bindings", ()):

@@ -25,6 +25,7 @@ from sybline.state_machine.commands import (
     Discard,
     Nack,
     PositionRange,
+    RenewSession,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason, Rejected
@@ -33,6 +34,7 @@ LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within th
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
 RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
 _LEASE_S_MAX: Final = 0.05  # A lease that takes longer has met an election, and says nothing about the next one.
+_SESSION_RENEWAL_S: Final = limits.STREAM_SESSION_MS / 2000  # Only the consumers of connections get this old.
 _position = attrgetter("position")
 
 
@@ -44,6 +46,7 @@ class ConsumerIdentity(NamedTuple):
     holder: Caller  # The consumer's own session, which holds its leases.
     has_session: bool  # If False, the first lease opens the holder's session.
     subscription: str = ""  # The name under which the client's next consumer continues this one (T-9).
+    is_poller: bool = False  # It has no credit and no subscription, and leases only with `fetch`.
 
 
 class _Settlement:
@@ -103,12 +106,13 @@ class Consumer:
         self._multiplexer = multiplexer
         self._machine = machine
         self._clock = clock
-        self.queue, self.login, self.holder, self._has_session, self.subscription = identity
+        self.queue, self.login, self.holder, self._has_session, self.subscription, self.is_poller = identity
         self.is_subscribed = False  # The log has confirmed its subscription.
         self._on_change = on_change
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
         self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
-        self._is_leasing = True
+        self._is_leasing = not self.is_poller
+        self._session_due_s = clock.monotonic_s() + _SESSION_RENEWAL_S
         # Credit and leases:
         self.credit = 0  # Includes the credit that Checkouts in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
@@ -135,6 +139,27 @@ class Consumer:
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
         self._offer()
+
+    @property
+    def has_lease(self) -> bool:
+        """Return whether `take_lease` would return messages."""
+        return bool(self._leases)
+
+    async def fetch(self) -> Sequence[Delivery] | Rejected:
+        """Lease one message for a poller, if one is ready.
+
+        Raises:
+            SyblineError: there is no leader, or the outcome is unknown.
+        """
+        self._has_asked = True
+        command = Checkout(self.holder, self.queue, 1, LEASE_BYTES, LEASE_MS, login=self.login.consumer)
+        reply = await self._multiplexer.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        if isinstance(reply, Rejected):
+            return reply
+        assert isinstance(reply, CheckedOut), reply
+        self.unacked += len(reply.deliveries)
+        self._has_session |= bool(reply.deliveries)
+        return reply.deliveries
 
     def take_lease(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
@@ -223,6 +248,16 @@ class Consumer:
         self.drain()
         return False
 
+    def renew_session_if_due(self) -> None:
+        """Extend the consumer's own session long before it expires. After a failure, the next call tries again."""
+        if self._has_session and self._clock.monotonic_s() >= self._session_due_s:
+            command = RenewSession(self.holder, self.holder.consumer, limits.STREAM_SESSION_MS)
+            self._multiplexer.begin(command, self._on_session_renewed)
+
+    def _on_session_renewed(self, outcome: Outcome) -> None:
+        if not isinstance(outcome, SyblineError):  # If the session has ended, the next lease or ack fails.
+            self._session_due_s = self._clock.monotonic_s() + _SESSION_RENEWAL_S
+
     # --- acks and nacks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
         """Ack, nack or reject messages. `settled_tag` reaches `tag`, which must increase, once that is committed."""
@@ -257,7 +292,7 @@ class Consumer:
         ranges = len(acked) + sum([len(each.ranges) for each in commands])
         if acked:
             is_final = self._machine().version >= Ack.fields_since["is_final"]
-            commands.insert(0, Ack(self.holder, self.queue, _merge(acked), True, is_final))
+            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, is_final))
         if commands:
             settlement = _Settlement(self._tag, len(commands), ranges)
             self._settlements.append(settlement)
@@ -268,8 +303,8 @@ class Consumer:
         self._multiplexer.submit(command, partial(self._on_settled, settlement, command))
 
     def _on_settled(self, settlement: _Settlement, command: Ack | Nack | Discard, outcome: Outcome) -> None:
-        if type(outcome) is AckResult:
-            if outcome.failed:
+        if isinstance(outcome, AckResult | Done):  # The latter is the reply to a Nack of undelivered messages.
+            if type(outcome) is AckResult and outcome.failed:
                 self.too_late += sum(each.count for each in outcome.failed)
             settlement.pending -= 1
             settlements = self._settlements
@@ -322,7 +357,7 @@ class Consumer:
             on_closed(Done(changed=False))
 
 
-def _merge(ranges: list[PositionRange]) -> tuple[PositionRange, ...]:
+def merge_ranges(ranges: list[PositionRange]) -> tuple[PositionRange, ...]:
     """Return the ranges sorted and disjoint. Adjacent ones are joined, but never across log entries."""
     if len(ranges) == 1:
         return (ranges[0],)

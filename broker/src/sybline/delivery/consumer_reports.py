@@ -18,6 +18,7 @@ _EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disap
 _REPORTED_MAX: Final = 50_000  # consumers; those with the oldest reports are dropped first
 _REPORT: Final = b"C"
 _QUERY: Final = b"L"
+_COUNT: Final = b"N"
 _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind and the header of the list.
 
 
@@ -35,6 +36,7 @@ class ConsumerInfo(Struct, array_like=True):
 
 
 _consumers: Final = msgpack.Decoder(list[ConsumerInfo])
+_counts: Final = msgpack.Decoder(tuple[str, int])
 _queries: Final = msgpack.Decoder(tuple[str, bytes])
 
 
@@ -47,6 +49,11 @@ def report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
 def query_note(queue: str, after: bytes) -> bytes:
     """Return the note that asks for the next consumers of a queue, in the order of their ids, after the id `after`."""
     return _QUERY + msgpack.encode((queue, after))
+
+
+def count_note(queue: str, member: int) -> bytes:
+    """Return the note that asks how many streams the other members have on a queue. The response is that number."""
+    return _COUNT + msgpack.encode((queue, member))
 
 
 def read_response(note: bytes) -> list[ConsumerInfo]:
@@ -75,6 +82,7 @@ class ReportedConsumers:
         self._clock = clock
         # By queue and consumer id, with the time at which the report expires. The oldest report is first.
         self._reports: OrderedDict[tuple[str, bytes], tuple[float, ConsumerInfo]] = OrderedDict()
+        self._by_queue: dict[str, dict[bytes, ConsumerInfo]] = {}
 
     def on_note(self, note: bytes) -> bytes:
         """Handle a report or a query, and return the response. The response to any other note is empty."""
@@ -84,6 +92,8 @@ class ReportedConsumers:
                 self._store(_consumers.decode(body))
             elif kind == _QUERY:
                 return self._query(*_queries.decode(body))
+            elif kind == _COUNT:
+                return self._count(*_counts.decode(body)).to_bytes(4)
         except (DecodeError, UnicodeDecodeError):
             pass  # An exception in this hook would stop the leader.
         return b""
@@ -91,17 +101,28 @@ class ReportedConsumers:
     def _store(self, consumers: Iterable[ConsumerInfo]) -> None:
         expires_s = self._clock.monotonic_s() + _EXPIRY_S
         for each in consumers:
-            self._reports.pop((each.queue, each.consumer), None)
+            self._remove(each.queue, each.consumer)
             if not each.is_closed:
                 self._reports[each.queue, each.consumer] = (expires_s, each)
+                self._by_queue.setdefault(each.queue, {})[each.consumer] = each
         self._expire()
 
     def _query(self, queue: str, after: bytes) -> bytes:
         self._expire()
-        ids = sorted(consumer for name, consumer in self._reports if name == queue and consumer > after)
-        return next(_batches(self._reports[queue, consumer][1] for consumer in ids), b"")
+        known = self._by_queue.get(queue, {})
+        return next(_batches(known[consumer] for consumer in sorted(known) if consumer > after), b"")
+
+    def _count(self, queue: str, member: int) -> int:
+        self._expire()
+        return sum([each.is_stream and each.member != member for each in self._by_queue.get(queue, {}).values()])
+
+    def _remove(self, queue: str, consumer: bytes) -> None:
+        if self._reports.pop((queue, consumer), None) is not None:
+            del self._by_queue[queue][consumer]
+            if not self._by_queue[queue]:
+                del self._by_queue[queue]
 
     def _expire(self) -> None:
         reports, now_s = self._reports, self._clock.monotonic_s()
         while reports and (len(reports) > _REPORTED_MAX or next(iter(reports.values()))[0] <= now_s):
-            reports.popitem(last=False)
+            self._remove(*next(iter(reports)))

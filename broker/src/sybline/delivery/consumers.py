@@ -1,4 +1,4 @@
-"""The open consumers of this member. It opens and closes them, and renews their leases and subscriptions (T-5, T-9).
+"""The open consumers and connections of this member. It opens, closes and renews them (T-5, T-9, S-13).
 
 Leases are short, so a dead member does not hold messages for long. The ids of this process's consumers share a suffix,
 so one small command renews them all.
@@ -6,13 +6,14 @@ so one small command renews them all.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
 from sybline import limits
 from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.clock import Clock
-from sybline.delivery.batcher import OnOutcome, Outcome, forward
+from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
 from sybline.replication.interface import ReplicatedLog
@@ -20,6 +21,7 @@ from sybline.state_machine.commands import (
     Caller,
     Checkout,
     CloseSession,
+    ConnectionInfo,
     OpenSession,
     Renew,
     RenewAll,
@@ -28,9 +30,11 @@ from sybline.state_machine.commands import (
     Unsubscribe,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import Rejected
+from sybline.state_machine.read import Credential
+from sybline.state_machine.replies import Done, Rejected
 
 RENEW_S: Final = 4.0
+_FOREVER_MS: Final = limits.TTL_MS_MAX  # The session of a connection ends with its renewals instead.
 RENEWED_RANGES_MAX: Final = 5_000  # Per command, because applying it cannot be interrupted.
 
 
@@ -47,39 +51,57 @@ class Consumers:
         self._process = multiplexer.scheduler.process
         self._open: dict[bytes, Consumer] = {}
         self._subscribing: set[bytes] = set()  # Open consumers whose Subscribe has no outcome yet.
+        self._connected: set[bytes] = set()  # The sessions of connections, those being opened included.
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
 
     async def open(
-        self, login: Caller, queue: str, on_change: Callable[[], None], subscription: str = ""
+        self, login: Caller, queue: str, on_change: Callable[[], None], subscription: str = "", *, is_sole: bool = False
     ) -> Consumer | Rejected:
         """Return a new consumer without credit, or why there is none. The adapter must `close` it.
 
         If the queue tracks its consumers, this one takes over the subscription of the same name, if there is one.
+        With `is_sole`, it keeps all other consumers away (F-13).
 
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
-        holder = Caller(login.user, new_consumer()[len(self._process) :] + self._process)
+        holder = self._new_caller(login.user)
         has_session = self._machine().version < Checkout.fields_since["login"]
         if not has_session:
             # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
             await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         elif (rejected := await self._open_session(holder, queue)) is not None:
             return rejected
-        identity = ConsumerIdentity(queue, login, holder, has_session, subscription)
-        consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
-        self._open[holder.consumer] = consumer
+        subscribes = is_sole or self._machine().queue_policy(queue).tracks_consumers
+        if not subscribes and (rejected := self._machine().check_fetch(queue)) is not None:
+            return rejected
+        consumer = self._add(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
         self._multiplexer.scheduler.count_consumer(queue, 1)
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
-        if self._machine().queue_policy(queue).tracks_consumers:
-            return await self._subscribe(consumer) or consumer
+        if subscribes:
+            return await self._subscribe(consumer, is_sole=is_sole) or consumer
         return consumer
 
-    async def _subscribe(self, consumer: Consumer) -> Rejected | None:
+    def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
+        """Return a consumer that only fetches, and whose leases are renewed like a stream's. Close it like one."""
+        return self._add(ConsumerIdentity(queue, login, self._new_caller(login.user), False, is_poller=True), on_change)
+
+    def _new_caller(self, user: str) -> Caller:
+        return Caller(user, new_consumer()[len(self._process) :] + self._process)
+
+    def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
+        consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
+        self._open[identity.holder.consumer] = consumer
+        self._start_renewing()
+        return consumer
+
+    def _start_renewing(self) -> None:
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+
+    async def _subscribe(self, consumer: Consumer, *, is_sole: bool) -> Rejected | None:
         """Subscribe a consumer that was just opened, or close it again."""
-        command = Subscribe(consumer.login, consumer.queue, consumer.holder.consumer, consumer.subscription)
+        command = Subscribe(consumer.login, consumer.queue, consumer.holder.consumer, consumer.subscription, is_sole)
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._subscribing.add(command.consumer)
         try:
@@ -107,10 +129,19 @@ class Consumers:
             raise
         return reply if isinstance(reply, Rejected) else None
 
+    def unsubscribe(self, consumer: Consumer, on_done: OnOutcome) -> None:
+        """End the subscription of a draining consumer, if it has one. It keeps its messages, and may still ack them."""
+        if not consumer.is_subscribed:
+            on_done(Done(changed=False))
+            return
+        consumer.is_subscribed = False
+        self._multiplexer.submit(Unsubscribe(consumer.queue, consumer.holder.consumer, 0), on_done)
+
     def close(self, consumer: Consumer, on_closed: OnOutcome, *, is_broken: bool) -> None:
         """End a consumer and requeue its messages. With `is_broken`, they are treated like expired leases (N-5)."""
         del self._open[consumer.holder.consumer]
-        self._multiplexer.scheduler.count_consumer(consumer.queue, -1)
+        if not consumer.is_poller:
+            self._multiplexer.scheduler.count_consumer(consumer.queue, -1)
         if not consumer.is_subscribed:
             consumer.close(on_closed, is_broken=is_broken)
             return
@@ -126,15 +157,45 @@ class Consumers:
         may_return |= is_broken and (policy.exclusive or policy.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
+    # --- connections (S-13) ---
+    async def connect(self, credential: Credential, connection: ConnectionInfo) -> Caller | Rejected:
+        """Open the session of a connection whose password was verified. The adapter must `disconnect` it.
+
+        Raises:
+            SyblineError: there is no leader, or some members are too old for connections.
+        """
+        login = self._new_caller(credential.username)
+        # The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
+        command = OpenSession(
+            login.user, credential.epoch, login.consumer, login.consumer, _FOREVER_MS, b"", connection
+        )
+        self._connected.add(login.consumer)
+        self._start_renewing()
+        with ExitStack() as undo:
+            undo.callback(self._connected.remove, login.consumer)  # If it has opened after all, a renewal ends it.
+            reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            if isinstance(reply, Rejected):
+                return reply
+            undo.pop_all()
+        return login
+
+    def disconnect(self, login: Caller, on_closed: OnOutcome) -> None:
+        """End the session of a connection, and so delete its exclusive queues. Close its consumers first."""
+        self._connected.remove(login.consumer)
+        self._multiplexer.submit(CloseSession(login), on_closed)
+
+    # --- renewal ---
     def _renew(self) -> None:
         """Renew the leases, and drain the consumers that this member can no longer serve."""
-        self._timer = asyncio.get_running_loop().call_later(RENEW_S, self._renew) if self._open else None
+        self._timer = None
+        if self._open or self._connected:
+            self._start_renewing()
         has_leader = self._log.status().leader is not None
         for consumer in self._open.values():
             if not (has_leader or self._had_leader):
                 consumer.drain()  # A partitioned member would never learn of a new message.
-            elif not consumer.is_draining:
-                consumer.check_access()
+            elif not consumer.is_draining and consumer.check_access():
+                consumer.renew_session_if_due()
         self._had_leader = has_leader
         self._renew_leases()
         self._renew_subscriptions()
@@ -147,11 +208,15 @@ class Consumers:
             consumer = self._open.get(holder)
             if not has_gone and (consumer is None or consumer.is_draining):
                 self._multiplexer.submit(Unsubscribe(queue, holder, limits.SUBSCRIPTION_LINGER_MS), _leave_to_renewal)
-        if subscribed:
-            forward(self._log.begin(RenewSubscriptions(self._process), deadline_s=RENEW_S), _leave_to_renewal)
+        for login in machine.connections_of_process(self._process):
+            if login.consumer not in self._connected:
+                self._multiplexer.submit(CloseSession(login), _leave_to_renewal)
+        if subscribed or self._connected:
+            self._multiplexer.begin(RenewSubscriptions(self._process), _leave_to_renewal, RENEW_S)
         for holder, consumer in self._open.items():
-            is_served = holder in subscribed or holder in self._subscribing or consumer.is_draining
-            if not is_served and machine.queue_policy(consumer.queue).tracks_consumers:
+            if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
+                continue
+            if consumer.is_subscribed or machine.queue_policy(consumer.queue).tracks_consumers:
                 consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
 
     def _renew_leases(self) -> None:
@@ -165,8 +230,7 @@ class Consumers:
             else:
                 held.append((holder.consumer, ranges))
         for first, last in _cut(sorted(held)):
-            command = RenewAll(self._process, first, last, LEASE_MS)
-            forward(self._log.begin(command, deadline_s=RENEW_S), _leave_to_renewal)
+            self._multiplexer.begin(RenewAll(self._process, first, last, LEASE_MS), _leave_to_renewal, RENEW_S)
 
 
 def _cut(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:

@@ -111,6 +111,10 @@ class Multiplexer:
             self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()
 
+    def begin(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
+        """Replicate a command that is never batched."""
+        forward(self._log.begin(command, deadline_s=deadline_s), on_outcome)
+
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, for a call that waits. Only the commands of the message path are batched."""
         reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
@@ -127,7 +131,7 @@ class Multiplexer:
         version = self._machine().version
         if version >= versions.KNOWN or versions.needed_by(command) <= version:
             return False
-        forward(self._log.begin(command, deadline_s=deadline_s), on_outcome)
+        self.begin(command, on_outcome, deadline_s)
         return True
 
     def defer(self, submit: Callable[[], None]) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, NAMED_ACTIONS, Action
@@ -21,6 +22,7 @@ ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 # only disabled users, and the role cannot be deleted.
 NOBODY: Final = ROLE_PREFIX + DENY
 _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
+_REPLY_PREFIXES: Final = (limits.REPLY_QUEUE_PREFIX, limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 _UNAUTHENTICATED: Final = Rejected(Reason.UNAUTHENTICATED)
 
 
@@ -71,7 +73,23 @@ def permits(state: State, user: str, action: Action, entity: str) -> bool:
 
 def destination_entity(exchange: str, routing_key: str) -> str:
     """Return the name by which roles refer to a routing key of an exchange (A-7)."""
-    return f"{exchange}/{routing_key}" if exchange else routing_key
+    return f"{exchange}/{routing_key}" if exchange and exchange != BY_QUEUE_NAME else routing_key
+
+
+def authorise_publish(state: State, caller: Caller, action: Action, exchange: str, key: str) -> Rejected | None:
+    """Return a rejection unless the caller may publish with this routing key to this exchange.
+
+    Publishing to a queue by its name needs the permission on one of its routing keys, so it gets around no deny (R-9).
+    """
+    entity = destination_entity(exchange, key)
+    if exchange == BY_QUEUE_NAME:
+        queue = state.queues.get(key)
+        if queue is not None and queue.keys and key not in queue.keys and authenticate(state, caller) is None:
+            is_permitted = any(permits(state, caller.user, action, each) for each in queue.keys)
+            return None if is_permitted else forbidden(action, key)
+    elif (found := state.exchanges.named.get(exchange)) is not None and found.traits.is_internal:
+        return authorise(state, caller, action, (entity,)) or Rejected(Reason.EXCHANGE_INTERNAL, exchange)
+    return authorise(state, caller, action, (entity,))
 
 
 def forbidden(action: Action, subject: str) -> Rejected:
@@ -99,7 +117,7 @@ def _may_use_reply_queue(state: State, user: str, action: Action, name: str) -> 
 
 def _is_open_reply_name(state: State, user: str, action: Action, name: str) -> bool:
     # With a slash, the name could stand for a routing key of an exchange (A-7).
-    if state.version < 3 or not name.startswith(limits.REPLY_QUEUE_PREFIX) or "/" in name:
+    if state.version < 3 or not name.startswith(_REPLY_PREFIXES) or "/" in name:
         return False
     return not is_denied(state, user, action, name) and not is_denied(state, user, action, ANY)
 

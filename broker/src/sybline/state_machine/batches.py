@@ -59,7 +59,9 @@ def _plain_count(command: Enqueue) -> int:
         return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
-    has_columns = type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges)
+    has_columns = type(command) is EnqueueFrame and (
+        command.sizes or command.marks or len(command.exchanges) not in (0, len(command.routing_keys))
+    )
     return run.count if is_whole and not run.key_number and not has_columns else 0
 
 
@@ -84,7 +86,7 @@ class _Appender:
         state, caller, run = self._state, command.caller, command.runs[0]
         if authenticate(state, caller) is not None:
             return False
-        kind = (caller.user, command.routing_keys, run.size_bytes, command.batch, type(command))
+        kind = (caller.user, command.destination(0), run.size_bytes, command.batch, type(command))
         if kind != self._kind:
             self._begin_run(command, number)
             self._kind = kind
@@ -102,9 +104,9 @@ class _Appender:
 
     def _begin_run(self, command: Enqueue, number: int) -> None:
         self.end_run()
-        key, size_bytes = command.routing_keys[0], command.runs[0].size_bytes
-        if check_key(self._state, command.caller, key, action_of(command)) is None:
-            self._queues = self._state.routing.keys[key]
+        (exchange, key), size_bytes = command.destination(0), command.runs[0].size_bytes
+        if check_key(self._state, command.caller, key, action_of(command), exchange) is None:
+            self._queues = self._state.route(exchange, key) or ()
             self._room = min([queue.room(size_bytes) if queue.is_plain else 0 for queue in self._queues], default=0)
             self._position, self._size_bytes = self._index * limits.BATCH_MESSAGES_MAX + number, size_bytes
 

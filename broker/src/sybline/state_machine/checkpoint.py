@@ -185,6 +185,8 @@ def _compute(state: State) -> None:
         dead_letters.watch(state, queue)
         if queue.subscribers is not None:
             state.subscribed.update(dict.fromkeys(queue.subscribers.by_consumer, queue))
+            if queue.subscribers.connection:
+                state.connection_queues.setdefault(queue.subscribers.connection, {})[queue.number] = queue
         for timers in state.timers:
             timers.arm(queue)
     state.dues.rebuild(state.queues.values())

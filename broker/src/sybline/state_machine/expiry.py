@@ -36,6 +36,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             lambda now_ms, budget: _unpark(state, budget),
         )
         if state.version >= 3:
+            login.end_lapsed_connections(state)
             subscriptions.expire(state)
             ttl.expire_due(state)
             storing.release_due(state)

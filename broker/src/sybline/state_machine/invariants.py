@@ -175,6 +175,11 @@ def _check_computed(state: State) -> None:
     tracked = [(queue, queue.subscribers) for queue in state.queues.values() if queue.subscribers is not None]
     assert state.subscribed == {consumer: queue for queue, each in tracked for consumer in each.by_consumer}
     assert all(each[-PROCESS_BYTES:] in state.subscribing for each in state.subscribed), "subscriptions expire (T-9)"
+    connections = {session.consumer for session in state.sessions if session.connection is not None}
+    assert all(each[-PROCESS_BYTES:] in state.subscribing for each in connections), "connections expire (S-13)"
+    assert state.connection_queues.keys() <= connections, "no exclusive queue outlives its connection (F-11)"
+    owners = {number: owner for owner, queues in state.connection_queues.items() for number in queues}
+    assert owners == {queue.number: each.connection for queue, each in tracked if each.connection}
     for queue in state.queues.values():
         for holding in queue.holdings.values():
             first = state.dues.first(state.numbers)

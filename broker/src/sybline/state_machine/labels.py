@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, Marks
 from sybline.util.binary import NUMBERS, column_from
 
@@ -44,6 +45,8 @@ class LabelRows:
         self.firsts: list[int] = []  # The number of the first message of each label.
         self._labels: list[Label | None] = []
         keys, exchanges = command.routing_keys, exchanges_of(command)
+        if BY_QUEUE_NAME in exchanges:  # Consumers know it as the default exchange.
+            exchanges = tuple(["" if each == BY_QUEUE_NAME else each for each in exchanges])
         self.text_bytes = sum(map(len, keys + exchanges))  # An estimate of the memory that the names take.
         # Without empty bodies, their size identifies removed messages. They then get no rows, because an entry whose
         # messages left in a scattered order would otherwise have hundreds, and crowd others out of the body cache.

@@ -18,6 +18,7 @@ from sybline.state_machine.queues import acks, dead_letters, exchange_admin, lea
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.read import StateReads
 from sybline.state_machine.read_exchanges import ExchangeReads
+from sybline.state_machine.read_subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.state import Loss, State
 
@@ -96,7 +97,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 }
 
 
-class StateMachine(StateReads, ExchangeReads):
+class StateMachine(StateReads, ExchangeReads, SubscriptionReads):
     """A deterministic function of the committed log."""
 
     def __init__(self) -> None:

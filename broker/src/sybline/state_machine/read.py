@@ -157,28 +157,14 @@ class StateReads:
             return found.ready > 0
         return not all(span.is_withheld_from(consumer, now_ms) for span in found.ready_in_order())
 
-    def check_fetch(self, queue: str) -> Rejected | None:
-        """Return a rejection if the queue exists and serves only consumers with a subscription (F-9, F-11)."""
-        found = self._state.queues.get(queue)
-        return None if found is None else subscriptions.check_fetch(found)
-
-    def active_consumer(self, queue: str) -> bytes | None:
-        """Return the only consumer that may lease now, b"" if none may, or None if there is no such rule (F-9)."""
-        found = self._state.queues.get(queue)
-        return None if found is None or found.subscribers is None else subscriptions.active_consumer(found)
+    def queue_declaration(self, queue: str) -> bytes:
+        """Return the `declaration` that an existing queue was created with."""
+        return self._state.queues[queue].declaration
 
     def queue_policy(self, queue: str) -> QueuePolicy:
         """Return the policy of a queue, or the default one if the queue is unknown."""
         found = self._state.queues.get(queue)
         return DEFAULT_POLICY if found is None else found.policy
-
-    def subscriptions_of_process(self, process: bytes) -> dict[bytes, tuple[str, bool]]:
-        """Return the queue of each subscribed consumer of a member process, and whether the consumer has gone."""
-        return {
-            consumer: (queue.name, queue.subscribers.by_consumer[consumer].ends_ms > 0)
-            for consumer, queue in self._state.subscribed.items()
-            if consumer.endswith(process) and queue.subscribers is not None
-        }
 
     def body_position(self, queue: str, message_id: int) -> int | None:
         """Return the position of a message's body. It is the id, except for a copy (D-10); None if that has left."""

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine import topology_access
-from sybline.state_machine.queues.exchanges import Binding
+from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.state import State
 
 
@@ -17,6 +17,13 @@ class ListedExchange(Struct, frozen=True):
     kind: ExchangeKind
     alternate: str
     bindings: int  # The number of bindings whose source it is.
+
+
+class DeclaredExchange(Struct, frozen=True):
+    kind: ExchangeKind
+    alternate: str
+    bindings: int
+    traits: ExchangeTraits
 
 
 class ExchangeReads:
@@ -28,6 +35,15 @@ class ExchangeReads:
         """Return an exchange, or None if it is unknown."""
         found = self._state.exchanges.named.get(name)
         return None if found is None else ListedExchange(found.name, found.kind, found.alternate, found.bindings)
+
+    def declared_exchange(self, name: str) -> DeclaredExchange | None:
+        """Return an exchange with all that it was declared with, or None if it is neither stored nor predeclared."""
+        found = self._state.exchanges.find(name)
+        return None if found is None else DeclaredExchange(found.kind, found.alternate, found.bindings, found.traits)
+
+    def has_binding(self, binding: Binding) -> bool:
+        """Return whether a binding to a named exchange exists."""
+        return binding in self._state.exchanges.bindings
 
     def exchange_names(self, prefix: str = "") -> list[str]:
         """Return the names of the exchanges that begin with the prefix, sorted."""

@@ -58,6 +58,7 @@ class Reason(StrEnum):
     # delivery features, from state version 3 on
     EXCHANGE_NOT_FOUND = "exchange_not_found"  # (exchange)
     EXCHANGE_EXISTS = "exchange_exists"  # (exchange; values: field, value of the exchange, asked value)
+    EXCHANGE_INTERNAL = "exchange_internal"  # (exchange) clients cannot publish to it
     INVALID_PATTERN = "invalid_pattern"  # (pattern; values: what it has too many of, the limit)
     UNROUTABLE = "unroutable"  # (exchange; values: routing key) no binding matches
     SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`

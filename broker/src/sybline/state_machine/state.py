@@ -8,6 +8,7 @@ from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 
 from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
@@ -107,6 +108,7 @@ class State:
     __slots__ = (
         "accounts",
         "calendar",
+        "connection_queues",
         "deleted_messages",
         "dues",
         "exchanges",
@@ -168,6 +170,7 @@ class State:
         self.dues = Dues()
         self.timers = QueueTimers.of(self.numbers)
         self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
+        self.connection_queues: dict[bytes, dict[int, Queue]] = {}  # The exclusive queues of each connection.
         self.unparking: dict[int, Queue] = {}  # owners whose parked messages a tick may move
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.
@@ -184,6 +187,9 @@ class State:
 
     def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
         """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown."""
+        if exchange == BY_QUEUE_NAME:
+            queue = self.queues.get(routing_key)
+            return () if queue is None else (queue,)
         return self.exchanges.route(exchange, routing_key) if exchange else self.routing.keys.get(routing_key)
 
     @property

@@ -5,6 +5,7 @@ needs a permission on both ends.
 """
 
 from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.access import (
     authenticate,
     authorise,
@@ -70,8 +71,10 @@ def _dead_letter_target(policy: QueuePolicy) -> tuple[str, str]:
 
 def authorise_target(state: State, user: str, exchange: str, routing_key: str = "") -> Rejected | None:
     """Return a rejection unless the user may have messages forwarded there. Without a key, they keep their own."""
-    if permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
+    if exchange != BY_QUEUE_NAME and permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
         return None
+    if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
+        routing_key = ""
     entity = destination_entity(exchange, routing_key)
     for action in KEY_ACTIONS:
         if permits(state, user, action, entity) if routing_key else _covers(state, user, action, entity):
@@ -87,7 +90,7 @@ def binding_entities(command: AddBinding | RemoveBinding) -> tuple[str, str]:
 def authorise_binding(state: State, command: AddBinding | RemoveBinding, action: Action) -> Rejected | None:
     """Return a rejection unless the caller has the permission on the destination and on every key that would match."""
     rejected = authorise(state, command.caller, action, binding_entities(command))
-    exchange = state.exchanges.named.get(command.exchange)
+    exchange = state.exchanges.find(command.exchange)
     if rejected is not None or exchange is None:
         return rejected
     if exchange.kind == "fanout":

@@ -15,6 +15,7 @@ from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
 
 from sybline.clock import Clock, SystemClock
+from sybline.telemetry.amqp_metrics import AmqpCounts, write_amqp
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms
 from sybline.telemetry.member_metrics import MetricsSource, write_clients, write_member
@@ -70,6 +71,7 @@ class Metrics:
         self._tls: Sequence[TlsSource] = ()
         self._settings: SettingsSource | None = None
         self._session_store_is_up: Callable[[], bool] | None = None
+        self._count_amqp: Callable[[], AmqpCounts] | None = None
         self._queues = QueueTable()
         self._process = _build_process_registry()
 
@@ -139,6 +141,10 @@ class Metrics:
         """Include the health of the session store in every scrape."""
         self._session_store_is_up = is_up
 
+    def watch_amqp(self, count: Callable[[], AmqpCounts]) -> None:
+        """Include the AMQP listener in every scrape."""
+        self._count_amqp = count
+
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format."""
         parts = [
@@ -158,6 +164,8 @@ class Metrics:
             parts.append(write_settings(self._settings))
         if self._session_store_is_up is not None:
             parts.append(write_family(_SESSION_STORE, [("", int(self._session_store_is_up()))]))
+        if self._count_amqp is not None:
+            parts.append(write_amqp(self._count_amqp()))
         return "".join(parts).encode() + generate_latest(self._process)
 
     def _write_member(self, member: MetricsSource) -> list[str]:

@@ -10,7 +10,13 @@ from sybline.api.call import Call
 from sybline.api.context import ApiContext
 from sybline.api.error_mapping import forbidden, rejection_error
 from sybline.api.gate import Gate
-from sybline.api.validation import check_binding_key, check_exchange_name, check_queue_name, invalid
+from sybline.api.validation import (
+    check_binding_key,
+    check_exchange_name,
+    check_new_exchange_name,
+    check_queue_name,
+    invalid,
+)
 from sybline.exchange_kinds import kind_from_proto, kind_to_proto
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
@@ -130,7 +136,7 @@ class ExchangeAdministration:
 
 
 def _check_names(request: pb.CreateExchangeRequest | pb.UpdateExchangeRequest) -> None:
-    check_exchange_name(request.name, field="name")
+    check_new_exchange_name(request.name, field="name")
     if request.alternate:
         check_exchange_name(request.alternate, field="alternate")
     if request.alternate == request.name:

@@ -15,6 +15,7 @@ from sybline.api.convert import read_session_id
 from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.error_mapping import queue_not_found, rejection_error
 from sybline.api.gate import Gate
+from sybline.api.header_sets import read_header_set
 from sybline.api.validation import check_idempotency_key, check_queue_name, invalid
 from sybline.api.wall_time import wall_time
 from sybline.state_machine.actions import Action
@@ -106,7 +107,7 @@ class MessageAdministration:
             size=peeked.size_bytes,
             failures=peeked.delivery_count,
             age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
-            headers=streams_pb2.Headers.FromString(headers) if headers else None,
+            headers=read_header_set(headers) if headers else None,
             dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_time(self._parts)),
             session=peeked.holder.hex(),
             destination=streams_pb2.Destination(exchange=label.exchange, routing_key=label.routing_key),

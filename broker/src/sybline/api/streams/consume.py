@@ -23,7 +23,6 @@ from sybline.api.validation import check_known_fields, check_queue_name, check_s
 from sybline.api.wall_time import wall_time
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer
-from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import resolve
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack, PositionRange
@@ -49,14 +48,13 @@ class ConsumeStream:
         parts: ApiContext,
         gate: Gate,
         bodies: BodyReader,
-        consumers: Consumers,
         directory: ConsumerDirectory,
         call: Call,
     ) -> None:
         self._parts = parts
         self._gate = gate
         self._bodies = bodies
-        self._consumers = consumers
+        self._consumers = gate.consumers
         self._directory = directory
         self._call = call
         self._requests = 0

@@ -108,7 +108,7 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
     marks: tuple[Marks, ...] = ()
     if has_empty or options.marks:
         row_marks = [options.marks[at] for at in kept] if options.marks else [NO_MARKS] * len(valid)
-        runs, own_sizes, marks = _join_marked_rows(valid, row_marks)
+        runs, own_sizes, marks = join_marked_rows(valid, row_marks)
     else:
         runs, own_sizes = join_rows(valid)
     messages = sum([row.count for row in rows])
@@ -255,7 +255,7 @@ def _bodies(bodies: memoryview, rows: Sequence[EnqueueRun], kept: Container[int]
 
 
 # --- runs ---
-def _join_marked_rows(
+def join_marked_rows(
     rows: Sequence[EnqueueRun], marks: Sequence[Marks]
 ) -> tuple[list[EnqueueRun], bytes, tuple[Marks, ...]]:
     """Like `join_rows`, and return the marks of each run, or none if the frame does not need state version 3.

@@ -17,7 +17,6 @@ from sybline.api.gate import Gate
 from sybline.api.streams.consume import ConsumeStream
 from sybline.api.streams.publish import PublishStream
 from sybline.api.waiters import LongCalls
-from sybline.delivery.consumers import Consumers
 from sybline.state_machine.accounts.outside import is_external
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
@@ -48,7 +47,6 @@ class StreamsService(grpc.GenericRpcHandler):
         self._gate = gate
         self._bodies = bodies
         self._long_calls = long_calls
-        self._consumers = Consumers(gate.multiplexer, parts.log, parts.machine, parts.clock)
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
         self._handlers = {
             path: dispatcher.stream_handler(path, self._until_ended(build))
@@ -85,4 +83,4 @@ class StreamsService(grpc.GenericRpcHandler):
         return PublishStream(self._parts, self._gate.multiplexer, call)
 
     def _consume(self, call: Call) -> ConsumeStream:
-        return ConsumeStream(self._parts, self._gate, self._bodies, self._consumers, self._long_calls.consumers, call)
+        return ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls.consumers, call)

@@ -14,6 +14,7 @@ from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.error_mapping import rejection_error
 from sybline.api.fetching import Fetcher
 from sybline.api.gate import Gate
+from sybline.api.header_sets import read_header_set
 from sybline.api.publishing import store_publish
 from sybline.api.streams.publish_frame import read_frame
 from sybline.api.validation import (
@@ -112,7 +113,7 @@ class _Messaging:
                 yield pb.FetchedMessage(
                     id=self._ids.encode(columns.positions[row] + number),
                     body=bytes(columns.bodies[row][number * size : (number + 1) * size]),
-                    headers=streams_pb2.Headers.FromString(header_sets[columns.header_numbers[row]]),
+                    headers=read_header_set(header_sets[columns.header_numbers[row]]),
                     routing_key=label.routing_key,
                     exchange=label.exchange,
                     priority=label.priority,

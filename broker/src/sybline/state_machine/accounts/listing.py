@@ -7,7 +7,7 @@ from msgspec import Struct
 from sybline.state_machine import access
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import KEY_ACTIONS, Action
-from sybline.state_machine.commands import Permission
+from sybline.state_machine.commands import ConnectionInfo, Permission
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 
@@ -41,6 +41,7 @@ class ListedSession(Struct, frozen=True):
     live_until_ms: int  # The log time at which the last token expires.
     used_ms: int  # The log time of its last command, to the second, or 0 if unknown.
     held: tuple[Held, ...]  # sorted by queue
+    connection: ConnectionInfo | None = None
 
 
 class Denial(Struct, frozen=True):
@@ -76,6 +77,7 @@ def sessions(state: State, user: str) -> Iterator[ListedSession]:
                 session.live_until_ms,
                 session.used_ms,
                 tuple(each for each in held if each is not None),
+                session.connection,
             )
 
 

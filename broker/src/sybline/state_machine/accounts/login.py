@@ -8,6 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from collections.abc import Iterable
 from heapq import nsmallest
+from itertools import chain, islice
 from typing import Final
 
 from sybline import limits
@@ -25,7 +26,8 @@ from sybline.state_machine.commands import (
     RenewSession,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import leasing
+from sybline.state_machine.queues import deletion, leasing, subscriptions
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply, SessionOpened
 from sybline.state_machine.state import State
 
@@ -49,7 +51,9 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         end(state, evicted)
         expires_ms = now_ms + command.token_ms
         if resumed is None:
-            session = sessions.open(command.username, command.consumer)
+            session = sessions.open(command.username, command.consumer, command.connection)
+            if command.connection is not None:
+                subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
         else:
             session = resumed
             grace_ms = now_ms + limits.OLD_TOKEN_GRACE_MS
@@ -168,7 +172,7 @@ def _make_room(state: State, user: str) -> list[Session] | Rejected:
     sessions = state.sessions
     candidates = sessions.of_user(user) if sessions.count_of(user) >= _sessions_per_user(state) else sessions
     count = max(1, len(candidates) // _EVICTED_SHARE) if state.version >= 3 else 1
-    free = (session for session in candidates if not _leases_anything(state, session.consumer))
+    free = (each for each in candidates if each.connection is None and not _leases_anything(state, each.consumer))
     return nsmallest(count, free, key=lambda session: session.used_ms) or rejected
 
 
@@ -268,6 +272,12 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
         left -= _end(state, session, left, counted=counted)
 
 
+def end_lapsed_connections(state: State) -> None:
+    """End some connections of the member processes that have not renewed theirs (S-13)."""
+    lapsed = (state.sessions.connections_of(process) for process in subscriptions.lapsed_processes(state))
+    end(state, list(islice(chain.from_iterable(lapsed), subscriptions.ENDED_PER_TICK_MAX)))
+
+
 def expire(state: State, now_ms: int, budget: int) -> int:
     """Delete sessions whose resume window has passed, in expiry order (S-4, S-9), and return the work done."""
     sessions = state.sessions
@@ -290,6 +300,8 @@ def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
 
     With `counted`, each lease counts as a failed attempt.
     """
+    for _, queue in sorted(state.connection_queues.get(session.consumer, {}).items()):
+        deletion.delete_with_empty_dead_letters(state, queue)
     used = leasing.release(state, session.consumer, counted=counted, budget=budget)
     if session.consumer not in state.holders:
         state.sessions.remove(session)

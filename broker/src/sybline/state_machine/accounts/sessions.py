@@ -5,19 +5,22 @@ nothing through timing.
 """
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import islice
-from typing import ClassVar, Final
+from typing import ClassVar, Final, TypeVar
 
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.commands import ConnectionInfo
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
+_Key = TypeVar("_Key", str, bytes)
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
 
@@ -32,16 +35,18 @@ class SessionsPage(Stored, frozen=True):
     token_hashes: list[bytes]  # Grouped by session, oldest first.
     token_ends: list[int]
     uses: bytes = b""  # When each session was last used. It is empty if unknown.
-    fields_since: ClassVar = {"uses": 2}
+    connections: tuple[tuple[bytes, ConnectionInfo], ...] = ()  # By consumer.
+    fields_since: ClassVar = {"uses": 2, "connections": 3}
 
 
 class Session:
     """One login and all logins that resumed it."""
 
-    __slots__ = ("consumer", "due_ms", "live_until_ms", "tokens", "used_ms", "user")
+    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "tokens", "used_ms", "user")
 
-    def __init__(self, user: str, consumer: bytes) -> None:
+    def __init__(self, user: str, consumer: bytes, connection: ConnectionInfo | None = None) -> None:
         self.user = user
+        self.connection = connection  # If it is set, the session lasts as long as its member process renews it (S-13).
         self.consumer = consumer
         self.tokens: dict[bytes, int] = {}  # Maps a token's SHA-256 to its expiry in log time, oldest first.
         self.live_until_ms = 0  # When the last token expires.
@@ -61,12 +66,13 @@ class Session:
 class Sessions:
     """All sessions, by consumer, by token and by user."""
 
-    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_dues")
+    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_connected", "_dues")
 
     def __init__(self) -> None:
         self._by_consumer: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}
+        self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
 
     # --- queries ---
@@ -97,13 +103,22 @@ class Sessions:
         """Return how many sessions a user has."""
         return len(self._by_user.get(user, ()))
 
+    def connections_of(self, process: bytes) -> Collection[Session]:
+        """Return the sessions of the connections of a member process, in the order in which they were opened."""
+        return self._connected.get(process, {}).values()
+
     # --- mutations ---
-    def open(self, user: str, consumer: bytes) -> Session:
+    def open(self, user: str, consumer: bytes, connection: ConnectionInfo | None = None) -> Session:
         """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
-        session = Session(user, consumer)
+        session = Session(user, consumer, connection)
         self._by_consumer.put(consumer, session)
-        self._by_user.setdefault(user, {})[consumer] = session
+        self._index(session)
         return session
+
+    def _index(self, session: Session) -> None:
+        self._by_user.setdefault(session.user, {})[session.consumer] = session
+        if session.connection is not None:
+            self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
 
     def accept(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
         """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
@@ -145,10 +160,9 @@ class Sessions:
         """Remove a session with all its tokens."""
         self._by_consumer.remove(session.consumer)
         self._forget_tokens(session)
-        others = self._by_user[session.user]
-        del others[session.consumer]
-        if not others:
-            del self._by_user[session.user]
+        _unindex(self._by_user, session.user, session)
+        if session.connection is not None:
+            _unindex(self._connected, session.consumer[-PROCESS_BYTES:], session)
 
     # --- time ---
     def next_due_ms(self) -> int | None:
@@ -202,7 +216,7 @@ class Sessions:
     def _compute(self) -> None:
         """Compute the fields that are not stored."""
         for session in self:
-            self._by_user.setdefault(session.user, {})[session.consumer] = session
+            self._index(session)
             self._by_token.update(dict.fromkeys(session.tokens, session))
         self._rebuild_dues()
 
@@ -223,12 +237,19 @@ class Sessions:
             assert (session.due_ms, consumer) in dues, "the end of every session is in the heap"
 
 
+def _unindex(index: dict[_Key, dict[bytes, Session]], key: _Key, session: Session) -> None:
+    del index[key][session.consumer]
+    if not index[key]:
+        del index[key]
+
+
 _decoder = msgpack.Decoder(SessionsPage)
 
 
 def _encode(rows: dict[bytes, Session]) -> bytes:
     uses = array(KEYS, (session.used_ms for session in rows.values()))
-    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"")
+    connections = tuple((key, session.connection) for key, session in rows.items() if session.connection is not None)
+    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections)
     for session in rows.values():
         page.consumers.append(session.consumer)
         page.users.append(session.user)
@@ -244,8 +265,9 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     tokens = zip(stored.token_hashes, stored.token_ends, strict=True)
     uses = column_from(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
+    connections = dict(stored.connections)
     for consumer, user, due_ms, token_count, used_ms in rows:
-        session = Session(user, consumer)
+        session = Session(user, consumer, connections.get(consumer))
         session.used_ms = used_ms
         session.due_ms = due_ms
         session.tokens.update(islice(tokens, token_count))

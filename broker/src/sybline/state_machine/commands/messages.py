@@ -86,6 +86,7 @@ class Checkout(Command, frozen=True, tag=2):
     lease_ms: int
     repeated: bool = False  # The previous response was lost, so redeliver the caller's leases first (L-2).
     # The session of the client that opened the stream. If set, the first lease creates the caller's own session (T-7).
+    # A fetch from the queue of a connection also proves its owner by this (F-11).
     login: bytes = b""
     fields_since: ClassVar = {"repeated": 2, "login": 3}
 
@@ -125,6 +126,7 @@ class Subscribe(Command, frozen=True, tag=13):
     queue: str
     consumer: bytes  # The id that holds its leases, which ends with the id of its member process.
     name: str  # A later consumer of the same user with this name takes the subscription over. It may be empty.
+    is_sole: bool = False  # No other consumer may use the queue meanwhile (F-13).
     since = 3
 
 
@@ -138,7 +140,7 @@ class Unsubscribe(Command, frozen=True, tag=14):
 
 
 class RenewSubscriptions(Command, frozen=True, tag=15):
-    """Keep the subscriptions of a member process for another SUBSCRIPTION_MS."""
+    """Keep the subscriptions and connections of a member process for another SUBSCRIPTION_MS."""
 
     process: bytes
     since = 3

@@ -15,12 +15,15 @@ class DeclareQueue(Command, frozen=True, tag=16):
     dead_letter: bool
     max_bytes: int = 0  # 0 means no limit
     policy: QueuePolicy | None = None  # None means the default policy for a new queue, and matches any existing one.
-    fields_since: ClassVar = {"policy": 3}
+    declaration: bytes = b""  # A new queue keeps it for the adapter, which compares later declarations with it.
+    fields_since: ClassVar = {"policy": 3, "declaration": 3}
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
     caller: Caller
     queue: str
+    if_empty: bool = False  # Reject the command if the queue has messages that are not leased.
+    fields_since: ClassVar = {"if_empty": 3}
 
 
 class Purge(Command, frozen=True, tag=18):

@@ -3,6 +3,16 @@
 from typing import ClassVar, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command
+from sybline.state_machine.versions import Stored
+
+
+class ConnectionInfo(Stored, frozen=True):
+    """The connection that a session belongs to (S-13)."""
+
+    protocol: str
+    address: str  # of the client
+    client: str  # The name that the client has given itself.
+    member: int
 
 
 class OpenSession(Command, frozen=True, tag=48):
@@ -14,6 +24,8 @@ class OpenSession(Command, frozen=True, tag=48):
     consumer: bytes  # new consumer id; not used if a session is resumed
     token_ms: int
     resume_token_hash: bytes = b""  # of an older token of the same user
+    connection: ConnectionInfo | None = None  # If it is set, `consumer` ends with the id of the member process.
+    fields_since: ClassVar = {"connection": 3}
 
 
 class CloseSession(Command, frozen=True, tag=49):

@@ -53,8 +53,7 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
     """Decide a repeated declaration (Q-3). It counts as a use of a temporary queue (F-10)."""
-    subscribers = queue.subscribers
-    if queue.policy.exclusive and subscribers is not None and subscribers.declared_by != command.caller.user:
+    if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     rejected = _compare(queue, config, command.routing_key) or _compare_policy(queue, command.policy)
     if rejected is not None or not queue.policy.is_temporary:
@@ -103,7 +102,8 @@ def _shown(value: int | str) -> str | int:
 
 def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyReply:
     queue = state.add_queue(command.name, config, dead_letter_of="", policy=command.policy or DEFAULT_POLICY)
-    subscriptions.track(state, queue, command.caller.user)
+    queue.declaration = command.declaration
+    subscriptions.track(state, queue, command.caller)
     if command.dead_letter:
         letters_config = QueueConfig(config.size, _NO_RETRY_LIMIT, dead_letter=False, max_bytes=config.max_bytes)
         name = command.name + limits.DEAD_LETTER_SUFFIX
@@ -147,7 +147,7 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
             # Consumers that are open already need some time to subscribe.
             grace_ms = 0 if queue.policy.tracks_consumers else limits.SUBSCRIPTION_MS
             queue.set_policy(policy)
-            subscriptions.track(state, queue, command.caller.user, grace_ms=grace_ms)
+            subscriptions.track(state, queue, command.caller, grace_ms=grace_ms)
             dead_letters.watch(state, queue)
         dead_letters.room_made(state, queue)
         return Done()
@@ -165,6 +165,8 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
         return Done(changed=False)
     if queue.owner is not None:
         return Rejected(Reason.DEAD_LETTER_OWNED, queue.name, (queue.owner.name,))
+    if command.if_empty and queue.total > queue.leased.messages:
+        return Rejected(Reason.QUEUE_NOT_EMPTY, queue.name, (queue.total - queue.leased.messages,))
 
     def change() -> AnyReply:
         deletion.delete_with_empty_dead_letters(state, queue)

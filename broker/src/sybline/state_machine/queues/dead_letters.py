@@ -105,8 +105,12 @@ def move_overflow(state: State, published: int) -> None:
 def _facts(queue: Queue, span: MessageRange, key: int, reason: str) -> DeadLetterInfo:
     record = queue.moves.get(key) if len(queue.moves) else None
     earlier = None if record is None else record.facts
-    deaths = () if earlier is None else add_death(earlier.history(), queue.name, reason, span.last_failed_ms)
-    return DeadLetterInfo(queue.name, reason, span.delivery_count, span.first_failed_ms, span.last_failed_ms, deaths)
+    deaths = () if earlier is None else add_death(earlier, queue.name, reason, span.last_failed_ms)
+    route = None if earlier is None else earlier.route
+    if queue.policy.routes_dead_letters:
+        route = queue.policy.dead_letter_exchange, removal.dead_letter_key(queue, key)
+    failures = span.delivery_count, span.first_failed_ms, span.last_failed_ms
+    return DeadLetterInfo(queue.name, reason, *failures, deaths, route)
 
 
 def _move(

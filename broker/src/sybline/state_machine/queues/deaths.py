@@ -1,6 +1,6 @@
 """Why a message became a dead letter, and its history of such deaths (D-2, D-9)."""
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, TypeAlias
 
 from sybline import limits
 from sybline.state_machine.versions import Stored
@@ -10,6 +10,7 @@ DISCARDED: Final = "discarded"
 EXPIRED: Final = "expired"
 OVERFLOW: Final = "overflow"
 _BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
+Route: TypeAlias = tuple[str, str]  # An exchange and a routing key.
 
 
 class Death(Stored, frozen=True):
@@ -19,6 +20,7 @@ class Death(Stored, frozen=True):
     reason: str
     count: int
     at_ms: int  # The latest time, in log time.
+    route: Route | None = None  # How the message first came to that queue, or None if it was published to it.
 
 
 class DeadLetterInfo(Stored, frozen=True):
@@ -30,7 +32,8 @@ class DeadLetterInfo(Stored, frozen=True):
     first_failed_ms: int  # It is 0 if no attempt failed.
     last_failed_ms: int
     deaths: tuple[Death, ...] = ()  # It is empty for a first death, which the other fields describe.
-    fields_since: ClassVar = {"deaths": 3}
+    route: Route | None = None  # How it was last dead-lettered through an exchange, or None if it never was.
+    fields_since: ClassVar = {"deaths": 3, "route": 3}
 
     def history(self) -> tuple[Death, ...]:
         """Return all deaths, the latest first."""
@@ -50,8 +53,10 @@ class DeadLetterInfo(Stored, frozen=True):
         return len(history) >= limits.DEATHS_MAX
 
 
-def add_death(earlier: tuple[Death, ...], queue: str, reason: str, at_ms: int) -> tuple[Death, ...]:
-    """Return a history with another death at its front."""
-    count = sum(each.count for each in earlier if (each.queue, each.reason) == (queue, reason))
-    others = [each for each in earlier if (each.queue, each.reason) != (queue, reason)]
-    return Death(queue, reason, count + 1, at_ms), *others[: limits.DEATHS_MAX - 1]
+def add_death(earlier: DeadLetterInfo, queue: str, reason: str, at_ms: int) -> tuple[Death, ...]:
+    """Return the history of a dead letter with another death at its front."""
+    history = earlier.history()
+    same = next((each for each in history if (each.queue, each.reason) == (queue, reason)), None)
+    count, route = (0, earlier.route) if same is None else (same.count, same.route)
+    others = [each for each in history if each is not same]
+    return Death(queue, reason, count + 1, at_ms, route), *others[: limits.DEATHS_MAX - 1]

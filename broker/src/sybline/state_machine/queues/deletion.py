@@ -23,4 +23,8 @@ def delete(state: State, queue: Queue) -> None:
         state.drop_holding(queue, consumer)
     for consumer in () if queue.subscribers is None else queue.subscribers.by_consumer:
         del state.subscribed[consumer]
+    if queue.subscribers is not None and (connection := queue.subscribers.connection):
+        del state.connection_queues[connection][queue.number]
+        if not state.connection_queues[connection]:
+            del state.connection_queues[connection]
     state.remove_queue(queue)

@@ -12,7 +12,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import topics
-from sybline.state_machine.queues.exchanges import Binding, Exchange
+from sybline.state_machine.queues.exchanges import Binding, Exchange, ExchangeTraits
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.topology_access import authorise_binding, authorise_target
@@ -41,13 +41,15 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
     rejected = _authorise_exchange(state, command)
     if rejected is not None:
         return rejected
-    existing = state.exchanges.named.get(command.name)
-    if existing is None:
+    existing = state.exchanges.find(command.name)
+    if existing is not None and existing.kind != command.kind:
+        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("kind", existing.kind, command.kind))
+    if existing is None or command.name not in state.exchanges.named:
         if len(state.exchanges.named) >= limits.EXCHANGES_MAX:
             return Rejected(Reason.LIMIT, "exchanges", (limits.EXCHANGES_MAX,))
-        return _done_after(partial(state.exchanges.add, command.name, command.kind, command.alternate))
-    if existing.kind != command.kind:
-        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("kind", existing.kind, command.kind))
+        traits = ExchangeTraits(command.auto_delete, command.is_internal, command.declaration)
+        exchange = Exchange(command.name, command.kind, command.alternate, traits)
+        return _done_after(partial(state.exchanges.add, exchange))
     if command.alternate not in ("", existing.alternate):
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("alternate", existing.alternate, command.alternate))
     return _ALREADY
@@ -82,9 +84,9 @@ def _find_binding(state: State, command: AddBinding | RemoveBinding, action: Act
     rejected = authorise_binding(state, command, action)
     if rejected is not None:
         return rejected
-    if command.exchange not in state.exchanges.named:
+    if state.exchanges.find(command.exchange) is None:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.exchange)
-    if command.to_exchange and command.destination not in state.exchanges.named:
+    if command.to_exchange and state.exchanges.find(command.destination) is None:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.destination)
     if not command.to_exchange and command.destination not in state.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.destination)
@@ -98,7 +100,9 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
         return binding
     if binding in state.exchanges.bindings:
         return _ALREADY
-    rejected = _check_limits(state, state.exchanges.named[binding.exchange], binding.routing_key)
+    exchange = state.exchanges.find(binding.exchange)
+    assert exchange is not None
+    rejected = _check_limits(state, exchange, binding.routing_key)
     return rejected or _done_after(partial(state.exchanges.bind, binding))
 
 

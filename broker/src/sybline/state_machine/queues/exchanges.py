@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.exchange_kinds import ExchangeKind
+from sybline.exchange_kinds import PREDECLARED, ExchangeKind
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues import topics
 from sybline.state_machine.queues.queue import Queue
@@ -31,13 +31,25 @@ class Binding(NamedTuple):
     to_exchange: bool
 
 
+class ExchangeTraits(NamedTuple):
+    """What only some exchanges are declared with; see `DeclareExchange`. The field order is part of the format."""
+
+    auto_delete: bool = False
+    is_internal: bool = False
+    declaration: bytes = b""
+
+
+_NO_TRAITS: Final = ExchangeTraits()
+
+
 class Exchange:
     """An exchange with the index of its bindings, which is computed."""
 
-    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns", "sorted")
+    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns", "sorted", "traits")
 
-    def __init__(self, name: str, kind: ExchangeKind, alternate: str) -> None:
+    def __init__(self, name: str, kind: ExchangeKind, alternate: str, traits: ExchangeTraits = _NO_TRAITS) -> None:
         self.name = name
+        self.traits = traits
         self.kind = kind
         self.alternate = alternate  # It may name an exchange that does not exist.
         self.bindings = 0
@@ -68,13 +80,13 @@ class Exchange:
         return self.sorted
 
 
-_exchanges_decoder = msgpack.Decoder(list[tuple[str, ExchangeKind, str]])
+_exchanges_decoder = msgpack.Decoder(list[tuple[str, ExchangeKind, str, ExchangeTraits]])
 _bindings_decoder = msgpack.Decoder(list[Binding])
 _pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
 
 
 def _encode_exchanges(rows: dict[str, Exchange]) -> bytes:
-    return msgpack.encode([(each.name, each.kind, each.alternate) for each in rows.values()])
+    return msgpack.encode([(each.name, each.kind, each.alternate, each.traits) for each in rows.values()])
 
 
 def _decode_exchanges(page: bytes) -> Iterator[tuple[str, Exchange]]:
@@ -104,6 +116,10 @@ class Exchanges:
         self._cache_cost = 0
 
     # --- queries ---
+    def find(self, name: str) -> Exchange | None:
+        """Return an exchange. A predeclared one that is not stored yet has no bindings (R-9)."""
+        return self.named.get(name) or (Exchange(name, PREDECLARED[name], "") if name in PREDECLARED else None)
+
     def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
         """Return the queues that a message enters, each once and by number, or None if the exchange is unknown."""
         queues = self._cache.get((exchange, routing_key))
@@ -113,7 +129,7 @@ class Exchanges:
                 self._clear_cache()
             self._cache[exchange, routing_key] = queues
             self._cache_cost += _ROUTE_COST + len(queues)
-        return queues
+        return () if queues is None and exchange in PREDECLARED else queues
 
     def _find_route(self, first: str, routing_key: str) -> tuple[Queue, ...]:
         names: set[str] = set()
@@ -141,9 +157,9 @@ class Exchanges:
         return sum(len(exchange.patterns) for exchange in self.named.values())
 
     # --- mutations ---
-    def add(self, name: str, kind: ExchangeKind, alternate: str) -> None:
-        """Create an exchange whose name is free."""
-        self.named.put(name, Exchange(name, kind, alternate))
+    def add(self, exchange: Exchange) -> None:
+        """Store an exchange whose name is free."""
+        self.named.put(exchange.name, exchange)
         self._clear_cache()  # It may be the alternate of another exchange.
 
     def set_alternate(self, name: str, alternate: str) -> None:
@@ -152,16 +168,23 @@ class Exchanges:
         self._clear_cache()
 
     def remove(self, name: str) -> None:
-        """Remove an exchange with the bindings from it and to it."""
-        for binding in self.named[name].own_bindings():
-            self.unbind(binding)
-        for binding in self.bindings_to(name, to_exchange=True):
-            self.unbind(binding)
-        self.named.remove(name)
+        """Remove an exchange with the bindings from it and to it, and the auto-delete exchanges that this empties."""
+        doomed = [name]
+        while doomed:
+            exchange = self.named[doomed.pop()]
+            for binding in exchange.own_bindings():
+                self._unindex(binding)
+            for binding in self.bindings_to(exchange.name, to_exchange=True):
+                if self._unindex(binding):
+                    doomed.append(binding.exchange)
+            self.named.remove(exchange.name)
         self._clear_cache()
 
     def bind(self, binding: Binding) -> None:
-        """Add a binding that does not exist, between ends that do."""
+        """Add a binding that does not exist, between ends that do or are predeclared."""
+        for name in (binding.exchange, binding.destination) if binding.to_exchange else (binding.exchange,):
+            if name not in self.named:
+                self.add(Exchange(name, PREDECLARED[name], ""))
         self.bindings.put(binding, None)
         self._index(binding)
         self._clear_cache()
@@ -177,7 +200,12 @@ class Exchanges:
         self._incoming.setdefault((binding.destination, binding.to_exchange), {})[binding] = None
 
     def unbind(self, binding: Binding) -> None:
-        """Remove a binding that exists."""
+        """Remove a binding that exists, and an auto-delete exchange with its last one."""
+        if self._unindex(binding):
+            self.remove(binding.exchange)
+
+    def _unindex(self, binding: Binding) -> bool:
+        """Remove a binding, and return whether it was the last one of an auto-delete exchange."""
         self.bindings.remove(binding)
         exchange = self.named[binding.exchange]
         exchange.bindings -= 1
@@ -193,6 +221,7 @@ class Exchanges:
         if not self._incoming[destination]:
             del self._incoming[destination]
         self._clear_cache()
+        return exchange.traits.auto_delete and not exchange.bindings
 
     def unbind_queue(self, queue: Queue) -> None:
         """Remove every binding of a queue (Q-4)."""

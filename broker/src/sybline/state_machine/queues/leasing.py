@@ -110,7 +110,7 @@ def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> D
     if queue.subscribers is None and (queue.marked is None or not ttl.has_expired(state, queue)):
         return _decide_leases(state, queue, command)
     is_subscribed = queue.subscribers is not None and caller.consumer in queue.subscribers.by_consumer
-    if not is_subscribed and (rejected := subscriptions.check_fetch(queue)) is not None:
+    if not is_subscribed and (rejected := subscriptions.check_fetch(queue, command.login)) is not None:
         return rejected
     if subscriptions.active_consumer(queue) not in (None, caller.consumer):
         return CheckedOut(())

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authenticate, authorise, destination_entity, forbidden, may_produce
+from sybline.state_machine.access import authenticate, authorise, authorise_publish, forbidden, may_produce
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame
 from sybline.state_machine.meta import Decision, Effect, Meta
@@ -185,7 +185,7 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
 
 def check_key(state: State, caller: Caller, key: str, action: Action, exchange: str = "") -> Rejected | None:
     """Return a rejection unless the key has a route and the caller may publish to it and to all its queues."""
-    rejected = authorise(state, caller, action, (destination_entity(exchange, key),))
+    rejected = authorise_publish(state, caller, action, exchange, key)
     if rejected is not None:
         return rejected
     queues = state.route(exchange, key)

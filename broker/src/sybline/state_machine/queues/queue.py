@@ -87,9 +87,10 @@ class QueuePage(Stored, frozen=True):
     levels: tuple[tuple[RunsPages, _PageNumbers], ...] = ()  # `fresh` and `returned` of the levels above 0.
     marked: tuple[_PageNumbers, ...] = ()
     subscribers: SubscribersPage | None = None
+    declaration: bytes = b""
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
-        **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers"), 3),
+        **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
     }
 
 
@@ -109,6 +110,7 @@ class Queue(QueueMessages):
         "consumers",
         "dead_letter_of",
         "dead_letters",
+        "declaration",
         "declared",
         "declared_policy",
         "is_plain",
@@ -130,6 +132,7 @@ class Queue(QueueMessages):
         self.name = name
         self.config = config
         self.declared: QueueConfig | None = None  # the first settings, if they were changed since
+        self.declaration = b""  # See `DeclareQueue`.
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
         self.owner: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
@@ -242,6 +245,7 @@ class Queue(QueueMessages):
             levels=tuple((fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.levels[1:]),
             marked=() if self.marked is None else self.marked.capture(capture),
             subscribers=None if self.subscribers is None else self.subscribers.to_page(),
+            declaration=self.declaration,
         )
         self._pages = capture.pages()[below:]
         return _encoder.encode(trimmed(page))
@@ -264,6 +268,7 @@ class Queue(QueueMessages):
             *((list(fresh.iterate()), list(returned)) for fresh, returned in self.levels[1:]),
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
+            *filter(None, (self.declaration,)),
         )
 
     @classmethod
@@ -272,6 +277,7 @@ class Queue(QueueMessages):
         saved = _page_decoder.decode(page)
         queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of, saved.policy)
         queue.declared, queue.declared_policy = saved.declared, saved.declared_policy
+        queue.declaration = saved.declaration
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
         queue.consumers = None if saved.consumers is None else frozenset(saved.consumers)

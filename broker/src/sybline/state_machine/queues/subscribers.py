@@ -14,6 +14,7 @@ class Subscriber(Stored, frozen=True):
     name: str
     consumer: bytes
     ends_ms: int = 0  # Once its consumer has gone, the log time until which another may take it over.
+    is_sole: bool = False  # It keeps all other consumers away (F-13).
 
     @property
     def identity(self) -> tuple[str, str] | bytes:
@@ -27,19 +28,26 @@ class SubscribersPage(Stored, frozen=True):
     declared_by: str
     idle_until_ms: int
     subscriptions: list[Subscriber]
+    connection: bytes = b""
 
 
 class Subscribers:
     """The subscriptions of one queue, the oldest first. Call `Queue.changes` before modifying them."""
 
-    __slots__ = ("_ending", "by_consumer", "declared_by", "idle_until_ms", "line")
+    __slots__ = ("_ending", "by_consumer", "connection", "declared_by", "idle_until_ms", "line")
 
-    def __init__(self, declared_by: str) -> None:
+    def __init__(self, declared_by: str, connection: bytes = b"") -> None:
+        self.connection = connection  # The session of the connection that owns an exclusive queue, if one does.
         self.declared_by = declared_by  # The user who may consume from an exclusive queue.
         self.idle_until_ms = 0  # Without subscriptions, the queue is deleted at this log time. 0 means never.
         self.line: dict[tuple[str, str] | bytes, Subscriber] = {}
         self.by_consumer: dict[bytes, Subscriber] = {}
         self._ending: dict[bytes, int] = {}
+
+    @property
+    def has_sole(self) -> bool:
+        """Return whether a consumer has the queue for itself (F-13)."""
+        return len(self.line) == 1 and next(iter(self.line.values())).is_sole
 
     def put(self, subscription: Subscriber) -> Subscriber | None:
         """Append a subscription, or replace the one with its identity and return that."""
@@ -66,11 +74,11 @@ class Subscribers:
         return min(self._ending.values(), default=None) if self.line else self.idle_until_ms or None
 
     def to_page(self) -> SubscribersPage:
-        return SubscribersPage(self.declared_by, self.idle_until_ms, list(self.line.values()))
+        return SubscribersPage(self.declared_by, self.idle_until_ms, list(self.line.values()), self.connection)
 
     @classmethod
     def from_page(cls, page: SubscribersPage) -> "Subscribers":
-        subscribers = cls(page.declared_by)
+        subscribers = cls(page.declared_by, page.connection)
         subscribers.idle_until_ms = page.idle_until_ms
         for subscription in page.subscriptions:
             subscribers.put(subscription)

@@ -1,4 +1,4 @@
-"""Subscriptions, the single active consumer, and the end of temporary queues (T-9, F-9 to F-11).
+"""Subscriptions, the single active consumer, and the end of temporary queues (T-9, F-9 to F-11, F-13).
 
 A subscription is a lease of its member process, which renews all of its own in one command. Only queues whose policy
 tracks consumers have subscriptions, so the idle consumers of other queues cost the log nothing.
@@ -11,7 +11,7 @@ from msgspec import structs
 from sybline import limits
 from sybline.state_machine.access import authorise, forbidden, may_consume
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import RenewSubscriptions, Subscribe, Unsubscribe
+from sybline.state_machine.commands import Caller, RenewSubscriptions, Subscribe, Unsubscribe
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.queue import Queue
@@ -34,23 +34,25 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
         return forbidden(Action.GET_MESSAGES, queue.name)
-    subscribers = queue.subscribers
-    if subscribers is None or command.consumer in state.subscribed:
+    if (queue.subscribers is None and not command.is_sole) or command.consumer in state.subscribed:
         return Done(changed=False)
-    subscription = Subscriber(caller.user, command.name, command.consumer)
+    subscribers = queue.subscribers or Subscribers(caller.user)
+    subscription = Subscriber(caller.user, command.name, command.consumer, is_sole=command.is_sole)
     if subscription.identity not in subscribers.line:
-        if queue.policy.exclusive and (subscribers.line or caller.user != subscribers.declared_by):
+        wants_all = command.is_sole or subscribers.has_sole or _has_one_subscription(queue)
+        if is_locked_for(queue, caller) or (wants_all and subscribers.line):
             return Rejected(Reason.QUEUE_LOCKED, queue.name)
         if len(subscribers.line) >= limits.CONSUMERS_PER_QUEUE_MAX:
             return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
 
     def change() -> AnyReply:
         queue.changes()
+        queue.subscribers = subscribers
         former = subscribers.put(subscription)
         if former is not None:
             del state.subscribed[former.consumer]
         state.subscribed[command.consumer] = queue
-        state.subscribing[command.consumer[-PROCESS_BYTES:]] = state.now_ms + limits.SUBSCRIPTION_MS
+        renew_process(state, command.consumer[-PROCESS_BYTES:])
         return Done()
 
     return change
@@ -84,10 +86,33 @@ def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscript
         return Done(changed=False)
 
     def change() -> AnyReply:
-        state.subscribing[command.process] = state.now_ms + limits.SUBSCRIPTION_MS
+        renew_process(state, command.process)
         return Done()
 
     return change
+
+
+def renew_process(state: State, process: bytes) -> None:
+    """Keep the subscriptions and connections of a member process for another SUBSCRIPTION_MS."""
+    state.subscribing[process] = state.now_ms + limits.SUBSCRIPTION_MS
+
+
+def lapsed_processes(state: State) -> list[bytes]:
+    """Return the member processes that have not renewed in time, sorted."""
+    return sorted(process for process, until_ms in state.subscribing.items() if until_ms <= state.now_ms)
+
+
+def is_locked_for(queue: Queue, caller: Caller) -> bool:
+    """Return whether the queue is exclusive to another connection or user (F-11)."""
+    if not queue.policy.exclusive:
+        return False
+    subscribers = _subscribers(queue)
+    return subscribers.declared_by != caller.user or subscribers.connection not in (b"", caller.consumer)
+
+
+def _has_one_subscription(queue: Queue) -> bool:
+    """Return whether the queue is exclusive to one subscription, and not to a connection (F-11)."""
+    return queue.policy.exclusive and not _subscribers(queue).connection
 
 
 def _subscribers(queue: Queue) -> Subscribers:
@@ -100,7 +125,7 @@ def _end(state: State, consumer: bytes) -> None:
     queue.changes()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
-    if not subscribers.line and (queue.policy.exclusive or queue.policy.auto_delete):
+    if not subscribers.line and (queue.policy.auto_delete or _has_one_subscription(queue)):
         deletion.delete_with_empty_dead_letters(state, queue)
     elif not subscribers.line:
         note_use(state, queue)
@@ -109,7 +134,7 @@ def _end(state: State, consumer: bytes) -> None:
 # --- who may lease ---
 def active_consumer(queue: Queue) -> bytes | None:
     """Return the only consumer that may lease now, b"" if none may, or None if the queue has no such rule (F-9)."""
-    if not (queue.policy.single_active_consumer or queue.policy.exclusive):
+    if not (queue.policy.single_active_consumer or _has_one_subscription(queue)):
         return None
     first = next(iter(_subscribers(queue).line.values()), None)
     if first is None or first.ends_ms:
@@ -119,20 +144,27 @@ def active_consumer(queue: Queue) -> bytes | None:
     return first.consumer if holds_all or not queue.policy.single_active_consumer else b""
 
 
-def check_fetch(queue: Queue) -> Rejected | None:
-    """Return a rejection if the queue serves only consumers with a subscription."""
-    if queue.policy.exclusive or queue.policy.single_active_consumer:
-        option = "exclusive" if queue.policy.exclusive else "single_active_consumer"
-        return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, (option,))
-    return None
+def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
+    """Return a rejection if the queue serves only consumers with a subscription. Its connection may fetch too."""
+    if queue.subscribers is None:
+        return None
+    if queue.policy.exclusive and not (login and login == queue.subscribers.connection):
+        return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("exclusive",))
+    if queue.policy.single_active_consumer:
+        return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("single_active_consumer",))
+    return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_sole else None
 
 
 # --- unused queues ---
-def track(state: State, queue: Queue, user: str, *, grace_ms: int = 0) -> None:
+def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
     """Begin to track the consumers of a queue if its policy says so, and restart its idle time."""
     if queue.subscribers is None and queue.policy.tracks_consumers:
         queue.changes()
-        queue.subscribers = Subscribers(user)
+        queue.subscribers = Subscribers(caller.user)
+        session = state.sessions.get(caller.consumer)
+        if queue.policy.exclusive and session is not None and session.connection is not None:
+            queue.subscribers.connection = caller.consumer
+            state.connection_queues.setdefault(caller.consumer, {})[queue.number] = queue
     if queue.subscribers is not None:
         queue.changes()
         queue.subscribers.idle_until_ms = 0  # A shorter `expires_ms` takes effect too.
@@ -142,7 +174,8 @@ def track(state: State, queue: Queue, user: str, *, grace_ms: int = 0) -> None:
 def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
     """Restart the idle time after which a queue without subscriptions is deleted (F-10, F-11)."""
     policy, subscribers = queue.policy, _subscribers(queue)
-    idle_ms = min(filter(None, (policy.expires_ms, policy.exclusive and limits.UNCLAIMED_QUEUE_MS)), default=0)
+    unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if _has_one_subscription(queue) else 0
+    idle_ms = min(filter(None, (policy.expires_ms, unclaimed_ms)), default=0)
     queue.changes()
     subscribers.idle_until_ms = idle_ms and max(subscribers.idle_until_ms, state.now_ms + idle_ms + grace_ms)
     state.timers.subscribers.arm(queue)
@@ -169,9 +202,9 @@ def next_due_ms(state: State) -> int | None:
 def expire(state: State) -> None:
     """End the subscriptions that were neither renewed nor taken over, and delete unused queues."""
     left, now_ms = ENDED_PER_TICK_MAX, state.now_ms
-    for process in sorted(process for process, until_ms in state.subscribing.items() if until_ms <= now_ms):
+    for process in lapsed_processes(state):
         consumers = sorted(consumer for consumer in state.subscribed if consumer.endswith(process))
-        if len(consumers) <= left:
+        if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
         left = _end_some(state, consumers, left)
     while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:

@@ -1,0 +1,339 @@
+"""One channel: it handles its frames in order, and has the confirm mode or the transaction.
+
+Publishes and acks are handled inline. Any other method first waits for the earlier ones to be committed, and the frames
+behind it wait in a backlog. So a client reads its own writes, and channels do not hold each other up.
+"""
+
+import asyncio
+import struct
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import cached_property, partial
+from typing import Any, Final, Protocol
+
+from sybline.amqp import exchanges
+from sybline.amqp.consumer import Verdict
+from sybline.amqp.consuming import ChannelConsumers
+from sybline.amqp.content import ContentReader, Published
+from sybline.amqp.context import Client, wait_for_cluster
+from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, Intake
+from sybline.amqp.publisher import AmqpPublisher
+from sybline.amqp.queues import QueueMethods
+from sybline.amqp.receiving import ReceivingMethods
+from sybline.amqp.sender import Sender
+from sybline.amqp.transaction import Transaction
+from sybline.amqp_codec import methods
+from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
+from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.state_machine.replies import Rejected
+
+NO_METHOD: Final = bytes(ID_BYTES)
+_PUBLISH_IDS: Final = IDS[methods.BasicPublish]
+_ACK_IDS: Final = IDS[methods.BasicAck]
+_CLOSE_IDS: Final = IDS[methods.ChannelClose]
+_CLOSE_OK_IDS: Final = IDS[methods.ChannelCloseOk]
+_ACK: Final = struct.Struct(">4sQB")
+_ACK_FRAME: Final = struct.Struct(">BHI4sQ?B")
+_Handler = Callable[[Any], Awaitable[methods.AmqpMethod | None]]
+
+
+class ChannelOwner(Protocol):
+    """The connection of a channel."""
+
+    client: Client
+    intake: Intake
+    publisher: AmqpPublisher
+    sender: Sender
+    channels: dict[int, "AmqpChannel"]
+
+    def fail(self, failure: Failure, method_ids: bytes) -> None: ...
+
+    def route_frame(self, kind: int, number: int, payload: bytes) -> None: ...
+
+    def on_read_end(self) -> None: ...
+
+
+def split_ids(method_ids: bytes) -> tuple[int, int]:
+    """Return the class id and the method id that a close names."""
+    return int.from_bytes(method_ids[:2]), int.from_bytes(method_ids[2:])
+
+
+class AmqpChannel:
+    """An open channel. It exists only in this member."""
+
+    def __init__(self, connection: ChannelOwner, number: int) -> None:
+        self._connection = connection
+        self._client = client = connection.client
+        self._publisher = connection.publisher
+        self.number = number
+        self.is_open = True  # Once it is false, the client gets nothing more on this channel but its close.
+        self.consumers = ChannelConsumers(client, connection.sender, number, partial(self.fail, method_ids=NO_METHOD))
+        self._content = ContentReader(client, connection.intake)
+        self._has_confirms = False
+        self._published = self._confirmed = 0  # Confirm tags.
+        self._transaction: Transaction | None = None
+        self.task: asyncio.Task[None] | None = None  # The method in progress.
+        self._backlog: deque[tuple[int, bytes]] = deque()
+        self._failure: methods.ChannelClose | None = None
+
+    # --- frames ---
+    def on_frame(self, kind: int, payload: bytes) -> None:
+        """Handle a frame now, or after the method in progress."""
+        if self.task is not None:
+            self._backlog.append((kind, payload))
+            self._connection.intake.waiting_bytes += len(payload) + ITEM_OVERHEAD_BYTES
+            return
+        if self._failure is not None:
+            self._on_frame_after_failure(kind, payload)
+            return
+        content, ids = self._content, _PUBLISH_IDS
+        try:
+            if content.expected:
+                if (body := content.add(kind, payload)) is not None:
+                    self._publish(body)
+            elif kind != METHOD_FRAME:
+                raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method, got a frame of type {kind}")
+            elif (ids := payload[:ID_BYTES]) == _PUBLISH_IDS:
+                content.begin(payload)
+            elif ids == _ACK_IDS and len(payload) == _ACK.size:
+                _, tag, bits = _ACK.unpack(payload)
+                self._settle("ack", tag, multiple=bits & 1)
+            else:
+                self._on_method(decode_method(payload))
+        except FAILURES as failure:
+            self.fail(failure, ids)
+
+    def _on_method(self, method: methods.AmqpMethod) -> None:
+        if isinstance(method, methods.BasicNack | methods.BasicReject):
+            multiple = isinstance(method, methods.BasicNack) and method.multiple
+            self._settle("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
+        elif isinstance(method, methods.ChannelClose):
+            self.consumers.stop()
+            self._start(self._close_at_request())
+        elif isinstance(method, methods.ChannelOpen):
+            raise AmqpError(ReplyCode.CHANNEL_ERROR, "second 'channel.open' seen")
+        elif type(method) in self._handlers:
+            self._start(self._serve(method))
+        elif not isinstance(method, methods.BasicCancelOk | methods.ChannelCloseOk):  # These may reply to ours.
+            raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not allowed on a channel")
+
+    @cached_property
+    def _handlers(self) -> dict[type[methods.AmqpMethod], _Handler]:
+        client, queues = self._client, QueueMethods(self._client)
+        receiving = ReceivingMethods(client, self.number, self.consumers, queues, self._content)
+        return {
+            methods.QueueDeclare: queues.declare,
+            methods.QueueBind: queues.bind,
+            methods.QueueUnbind: queues.unbind,
+            methods.QueuePurge: queues.purge,
+            methods.QueueDelete: queues.delete,
+            methods.ExchangeDeclare: partial(exchanges.declare_exchange, client),
+            methods.ExchangeDelete: partial(exchanges.delete_exchange, client),
+            methods.ExchangeBind: partial(exchanges.bind_exchange, client),
+            methods.ExchangeUnbind: partial(exchanges.unbind_exchange, client),
+            methods.BasicQos: receiving.qos,
+            methods.BasicConsume: receiving.consume,
+            methods.BasicCancel: receiving.cancel,
+            methods.BasicGet: receiving.get,
+            methods.BasicRecover: self._recover,
+            methods.BasicRecoverAsync: self._recover,
+            methods.ConfirmSelect: self._select_confirms,
+            methods.TxSelect: self._select_transactions,
+            methods.TxCommit: self._commit,
+            methods.TxRollback: self._roll_back,
+            methods.ChannelFlow: _flow,
+            methods.AccessRequest: _grant_access,
+        }
+
+    # --- methods that wait ---
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        self.task = self._client.spawn(work)
+
+    async def _serve(self, method: methods.AmqpMethod) -> None:
+        try:
+            if not isinstance(method, methods.BasicQos):  # Celery sends one for each task with a countdown.
+                await self._wait_for_earlier()
+            if self._failure is None:
+                reply = await self._handlers[type(method)](method)
+                if reply is not None and self._failure is None and not getattr(method, "no_wait", False):
+                    self._client.send(self.number, reply)
+        except FAILURES as failure:
+            self.fail(failure, IDS[type(method)])
+        if self._failure is not None:
+            await self._send_failure(self._failure)
+        self._resume()
+
+    async def _wait_for_earlier(self) -> None:
+        self.consumers.flush()
+        await self._publisher.wait_until_stored()
+        await self.consumers.wait_until_settled()
+
+    def _resume(self) -> None:
+        """Handle the backlog, up to the next method that waits."""
+        self.task = None
+        backlog, connection = self._backlog, self._connection
+        while backlog and self.task is None and connection.channels.get(self.number) is self:
+            kind, payload = backlog.popleft()
+            connection.intake.waiting_bytes -= len(payload) + ITEM_OVERHEAD_BYTES
+            self.on_frame(kind, payload)
+        self.consumers.flush()
+        connection.on_read_end()
+
+    # --- publishing ---
+    def _publish(self, body: bytes) -> None:
+        content = self._content
+        self._published += self._has_confirms
+        message = Published(self, self._published, content.target, content.headers, content.marks, body)
+        if self._transaction is None:
+            self._publisher.add(message)
+        else:
+            self._transaction.add_message(message)
+
+    def confirm(self, tag: int) -> None:
+        """Ack the published messages up to this tag."""
+        if tag > self._confirmed and self.is_open:
+            multiple = tag > self._confirmed + 1
+            self._client.wire.reply(
+                _ACK_FRAME.pack(METHOD_FRAME, self.number, _ACK.size, _ACK_IDS, tag, multiple, FRAME_END)
+            )
+            self._confirmed = tag
+
+    def deny(self, tag: int) -> None:
+        """Nack a published message that a full queue has not taken. A transaction fails instead."""
+        if self._transaction is not None:
+            self.fail(precondition_failed("partial tx completion: a queue is full"), IDS[methods.TxCommit])
+        elif tag and self.is_open:
+            self._client.send(self.number, methods.BasicNack(tag, multiple=False, requeue=False))
+            self._confirmed = tag
+
+    def reject(self, rejected: Rejected) -> None:
+        """Close the channel because of a published message. No later confirm may cover it."""
+        self.fail(rejected, _PUBLISH_IDS)
+        self.is_open = False
+
+    async def _select_confirms(self, _: methods.ConfirmSelect) -> methods.ConfirmSelectOk:
+        if self._transaction is not None:
+            raise precondition_failed("cannot switch from tx to confirm mode")
+        self._has_confirms = True
+        return methods.ConfirmSelectOk()
+
+    # --- acks ---
+    def _settle(self, verdict: Verdict, tag: int, *, multiple: bool) -> None:
+        taken = self.consumers.tags.take(tag, multiple=multiple)
+        if self._transaction is None:
+            self.consumers.note(verdict, taken)
+        else:
+            self._transaction.add_verdict(verdict, taken)
+
+    async def _recover(self, method: methods.BasicRecover | methods.BasicRecoverAsync) -> methods.AmqpMethod | None:
+        if not method.requeue:
+            raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "requeue=false is not supported; recover with requeue")
+        self.consumers.note("recover", self.consumers.tags.take(0, multiple=True))
+        await self.consumers.wait_until_settled()
+        return methods.BasicRecoverOk() if isinstance(method, methods.BasicRecover) else None
+
+    # --- transactions ---
+    async def _select_transactions(self, _: methods.TxSelect) -> methods.TxSelectOk:
+        if self._has_confirms:
+            raise precondition_failed("cannot switch from confirm to tx mode")
+        self._transaction = self._transaction or Transaction(self._connection.intake, self._publisher, self.consumers)
+        return methods.TxSelectOk()
+
+    def _require_transaction(self) -> Transaction:
+        if self._transaction is None:
+            raise precondition_failed("channel is not transactional")
+        return self._transaction
+
+    async def _commit(self, _: methods.TxCommit) -> methods.TxCommitOk:
+        transaction = self._require_transaction()
+        await transaction.commit_messages()
+        if self._failure is None:
+            await transaction.commit_verdicts()
+        return methods.TxCommitOk()
+
+    async def _roll_back(self, _: methods.TxRollback) -> methods.TxRollbackOk:
+        self._require_transaction().roll_back()
+        return methods.TxRollbackOk()
+
+    # --- the end ---
+    def fail(self, failure: Failure, method_ids: bytes) -> None:
+        """Close the channel with an error, or the connection if the error calls for that."""
+        error = self._client.error(failure)
+        if not error.closes_channel_only:
+            self._connection.fail(error, method_ids)
+            return
+        if self._failure is not None or not self.is_open:
+            return
+        self._client.context.errors[error.code] += 1
+        self._failure = methods.ChannelClose(error.code, error.text, *split_ids(method_ids))
+        self.consumers.stop()
+        if self.task is None:
+            self._start(self._close_with_failure(self._failure))
+
+    async def _close_with_failure(self, failure: methods.ChannelClose) -> None:
+        await self._send_failure(failure)
+        self._resume()
+
+    async def _send_failure(self, failure: methods.ChannelClose) -> None:
+        await self._finish()
+        self._client.send(self.number, failure)
+
+    def _on_frame_after_failure(self, kind: int, payload: bytes) -> None:
+        """Discard everything until the client has seen the close. It may have closed the channel itself meanwhile."""
+        ids = payload[:ID_BYTES] if kind == METHOD_FRAME else b""
+        if ids == _CLOSE_IDS:
+            self._client.send(self.number, methods.ChannelCloseOk())
+        if ids in (_CLOSE_IDS, _CLOSE_OK_IDS):
+            self._leave()
+
+    async def _close_at_request(self) -> None:
+        await self._finish()
+        if self._failure is not None:  # One of the last publishes has failed.
+            self._client.send(self.number, self._failure)
+        self._client.send(self.number, methods.ChannelCloseOk())
+        self.task = None
+        self._leave()
+
+    async def _finish(self) -> None:
+        """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
+        await self._publisher.wait_until_stored()
+        try:
+            for closed in self.release(is_broken=False):
+                await wait_for_cluster(closed)
+        except FAILURES as failure:
+            self._connection.fail(failure, NO_METHOD)
+
+    def abandon(self) -> None:
+        """Handle no further frame, because the connection has failed."""
+        self._backlog.clear()
+        if self.task is not None:
+            self.task.cancel()
+
+    def release(self, *, is_broken: bool) -> "list[asyncio.Future[Any]]":
+        """Free all that the channel holds, and return what to wait for. This is idempotent."""
+        self.is_open = False
+        self._content.reset()
+        if self._transaction is not None:
+            self._transaction.roll_back()
+        return self.consumers.close(is_broken=is_broken)
+
+    def _leave(self) -> None:
+        """Free the channel's number. What is left of the backlog is for its next use."""
+        connection = self._connection
+        del connection.channels[self.number]
+        while self._backlog:
+            kind, payload = self._backlog.popleft()
+            connection.intake.waiting_bytes -= len(payload) + ITEM_OVERHEAD_BYTES
+            connection.route_frame(kind, self.number, payload)
+        connection.on_read_end()
+
+
+async def _flow(method: methods.ChannelFlow) -> methods.ChannelFlowOk:
+    if not method.active:
+        raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "active=false is not supported; limit deliveries with basic.qos")
+    return methods.ChannelFlowOk(active=True)
+
+
+async def _grant_access(_: methods.AccessRequest) -> methods.AccessRequestOk:
+    return methods.AccessRequestOk(ticket=1)

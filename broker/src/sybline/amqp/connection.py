@@ -1,0 +1,284 @@
+"""One connection: its handshake, its channels, its heartbeats and its end."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import structlog
+
+from sybline import limits
+from sybline.amqp import handshake
+from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
+from sybline.amqp.context import AmqpContext, Client
+from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, session_ended
+from sybline.amqp.intake import Intake
+from sybline.amqp.publisher import AmqpPublisher
+from sybline.amqp.sender import Sender
+from sybline.amqp.wire import Wire
+from sybline.amqp_codec import methods
+from sybline.amqp_codec.frames import HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
+from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.delivery.batcher import Outcome
+from sybline.delivery.multiplexer import resolve
+from sybline.state_machine.read import Credential
+
+log = structlog.get_logger(__name__)
+
+CLOSE_S: Final = 2.0  # The timeout of each step of a close that this member begins.
+_TICK_S_MAX: Final = 2.0
+_CLOSE_IDS: Final = IDS[methods.ConnectionClose]
+_CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
+
+
+class AmqpConnection:
+    """The state of one client, from its first byte until its session has ended."""
+
+    _credential: Credential  # It exists after the login.
+
+    def __init__(self, context: AmqpContext, admit: Callable[["AmqpConnection"], None]) -> None:
+        """`admit` is called after a correct password, and raises an AmqpError if there is no room."""
+        self._context = context
+        self._admit = admit
+        self.wire = Wire(self)
+        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD))
+        self.intake = Intake(self.client)
+        self.publisher = AmqpPublisher(self.client, self.intake)
+        self.sender = Sender(self.client)
+        self.channels: dict[int, AmqpChannel] = {}
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._expected: type[methods.AmqpMethod] | None = None  # The next method of the handshake.
+        self._tuning = handshake.TUNE
+        self._is_open = False  # The handshake is complete, and neither side has begun to close.
+        self._ending: asyncio.Task[None] | None = None
+        self._failure: methods.ConnectionClose | None = None
+        self._has_session = False
+        self._peer_closed = asyncio.Event()  # The client has sent close or close-ok, or has gone.
+        self._touched: set[AmqpChannel] = set()  # The channels that had frames in this read.
+        self._silent_s = self._idle_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    # --- frames ---
+    def on_protocol_header(self) -> None:
+        self._expected = methods.ConnectionStartOk
+        self.client.send(0, handshake.build_start(self._context))
+
+    def on_frame(self, kind: int, number: int, payload: bytes) -> None:
+        if self._is_open and (channel := self.channels.get(number)) is not None and kind != HEARTBEAT_FRAME:
+            self._touched.add(channel)
+            channel.on_frame(kind, payload)
+        elif self._ending is None:
+            self.route_frame(kind, number, payload)
+        elif (kind, number) == (METHOD_FRAME, 0) and payload[:ID_BYTES] in (_CLOSE_IDS, _CLOSE_OK_IDS):
+            self._peer_closed.set()
+
+    def route_frame(self, kind: int, number: int, payload: bytes) -> None:
+        """Handle any frame. A channel that has closed passes the rest of its backlog here."""
+        if kind == HEARTBEAT_FRAME:
+            return
+        if (channel := self.channels.get(number)) is not None:
+            self._touched.add(channel)
+            channel.on_frame(kind, payload)
+            return
+        try:
+            if kind != METHOD_FRAME:
+                code = ReplyCode.CHANNEL_ERROR if number else ReplyCode.UNEXPECTED_FRAME
+                raise AmqpError(code, f"a frame of type {kind} on channel {number}, which is not open")
+            method = decode_method(payload)
+            if number:
+                self._open_channel(number, method)
+            else:
+                self._on_method(method)
+        except FAILURES as failure:
+            self.fail(failure, payload[:ID_BYTES] if kind == METHOD_FRAME else NO_METHOD)
+
+    def on_read_end(self) -> None:
+        """Pass on all publishes and acks of one read together."""
+        while self._touched:
+            self._touched.pop().consumers.flush()
+        self.publisher.flush()
+        self.intake.update()
+
+    def on_framing_error(self, error: AmqpError) -> None:
+        self._peer_closed.set()  # Its close-ok could not be recognised.
+        self.fail(error, NO_METHOD)
+
+    def _open_channel(self, number: int, method: methods.AmqpMethod) -> None:
+        if isinstance(method, methods.ChannelCloseOk) and self._has_session:
+            return  # Both sides have closed the channel at once.
+        if not isinstance(method, methods.ChannelOpen) or not self._has_session:
+            raise AmqpError(ReplyCode.CHANNEL_ERROR, f"expected 'channel.open' on channel {number}")
+        if number > self._tuning.channel_max:
+            text = f"channel {number} exceeds the negotiated channel_max of {self._tuning.channel_max}"
+            raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+        self.channels[number] = AmqpChannel(self, number)
+        self.client.send(number, methods.ChannelOpenOk(b""))
+
+    def _on_method(self, method: methods.AmqpMethod) -> None:
+        if isinstance(method, methods.ConnectionClose):
+            self._peer_closed.set()
+            self._end(self._close_at_request())
+            return
+        if self._is_open and isinstance(method, methods.ConnectionUpdateSecret):
+            raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "update-secret is not supported; a connection does not expire")
+        if self._is_open and isinstance(method, methods.ConnectionBlocked | methods.ConnectionUnblocked):
+            return  # A client that is itself a broker may report its own alarms.
+        if type(method) is not self._expected:
+            raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not expected now")
+        self._expected = None
+        if isinstance(method, methods.ConnectionTuneOk):
+            self._tuning = handshake.read_tuning(method)
+            self._expected = methods.ConnectionOpen
+        else:
+            self.client.spawn(self._shake_hands(method))
+
+    async def _shake_hands(self, method: methods.AmqpMethod) -> None:
+        client = self.client
+        try:
+            if isinstance(method, methods.ConnectionStartOk):
+                self._credential = await handshake.log_in(client, method)
+                client.properties = method.client_properties
+                self._expected = methods.ConnectionTuneOk
+                client.send(0, handshake.TUNE)
+                return
+            assert isinstance(method, methods.ConnectionOpen)
+            self._admit(self)
+            client.login = await handshake.open_session(client, self._credential, method)
+        except FAILURES as failure:
+            self.fail(failure, IDS[type(method)])
+            return
+        self._has_session = self._is_open = True
+        self.wire.frame_bytes_max = self._tuning.frame_max
+        client.send(0, methods.ConnectionOpenOk(""))
+        self._schedule_tick()
+
+    # --- heartbeats and timeouts ---
+    @property
+    def _tick_s(self) -> float:
+        return min(self._tuning.heartbeat / 4 or _TICK_S_MAX, _TICK_S_MAX)
+
+    def _schedule_tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(self._tick_s, self._tick)
+
+    def _tick(self) -> None:
+        """Silence is counted in ticks, so a pause of this member's own loop is not held against the client."""
+        self._schedule_tick()
+        wire, timeout_s = self.wire, self._tuning.heartbeat
+        self._silent_s = 0.0 if wire.has_read or wire.is_held_back else self._silent_s + self._tick_s
+        self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
+        if timeout_s and self._idle_s + self._tick_s >= timeout_s / 2:
+            wire.reply(HEARTBEAT)
+            self._idle_s = 0.0
+        wire.has_read = wire.has_written = False
+        if timeout_s and self._silent_s >= 2 * timeout_s:
+            log.info("amqp_heartbeats_missed", address=wire.address, user=self.client.login.user, timeout_s=timeout_s)
+            wire.abort()
+        elif self._context.is_cut_off:
+            self.fail(no_leader_error(), NO_METHOD)
+        elif not self._context.machine().has_session(self.client.login):
+            self.fail(session_ended(), NO_METHOD)
+        else:
+            self.intake.check_progress()
+            now_s = self._context.parts.clock.monotonic_s()
+            for channel in self.channels.values():
+                channel.consumers.check_timeout(now_s)
+
+    # --- the end ---
+    def fail(self, failure: Failure, method_ids: bytes) -> None:
+        """Close the connection with an error. Publishes that are committed by then are still confirmed."""
+        if self._failure is not None or self.ended.done():
+            return
+        error = self.client.error(failure)
+        self._failure = methods.ConnectionClose(error.code, error.text, *split_ids(method_ids))
+        self._context.errors[error.code] += 1
+        # Anyone can cause an error before the login, and must not be able to fill the log with it.
+        write = log.info if self._has_session and error.code != ReplyCode.CONNECTION_FORCED else log.debug
+        write("amqp_connection_closed", address=self.wire.address, user=self.client.login.user, reason=error.text)
+        for channel in self.channels.values():
+            channel.abandon()
+        self._end(self._close_with_failure(self._failure))
+
+    def on_lost(self) -> None:
+        """Store what the client has sent, and requeue its messages as after a crash (T-5)."""
+        self._peer_closed.set()
+        if self._ending is None:
+            self._end(self._close_after_loss())
+
+    def _end(self, ending: Coroutine[Any, Any, None]) -> None:
+        """Run one of the three ways to close. A failure replaces the other two."""
+        self._is_open = False
+        for channel in self.channels.values():
+            channel.consumers.stop()
+        if self._ending is not None:
+            self._ending.cancel()
+        self._ending = asyncio.create_task(ending)
+        self._ending.add_done_callback(self._on_ended)
+
+    async def _close_at_request(self) -> None:
+        if await self._finish_work(limits.CALL_DEADLINE_S_MAX):
+            await self._release(limits.CALL_DEADLINE_S_DEFAULT, is_broken=False)
+            self.client.send(0, methods.ConnectionCloseOk())
+        await self._hang_up()
+
+    async def _close_after_loss(self) -> None:
+        await self._finish_work(limits.CALL_DEADLINE_S_MAX)
+        await self._release(CLOSE_S, is_broken=True)
+
+    async def _close_with_failure(self, failure: methods.ConnectionClose) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_S):
+                await self.publisher.wait_until_stored()
+        await self._release(CLOSE_S, is_broken=False)
+        self.client.send(0, failure)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_S):
+                await self._peer_closed.wait()
+        await self._hang_up()
+
+    async def _finish_work(self, within_s: float) -> bool:
+        """Handle the frames that were read, and return whether that was complete in time."""
+        try:
+            async with asyncio.timeout(within_s):
+                await self.publisher.wait_until_stored()
+                while tasks := [each.task for each in self.channels.values() if each.task is not None]:
+                    await asyncio.wait(tasks)
+                    await self.publisher.wait_until_stored()
+        except TimeoutError:
+            return False
+        return True
+
+    async def _release(self, within_s: float, *, is_broken: bool) -> None:
+        """Requeue the unacked messages and delete the exclusive queues, before the client learns of the end."""
+        if outcomes := self._begin_release(is_broken=is_broken):
+            await asyncio.wait(outcomes, timeout=within_s)
+
+    def _begin_release(self, *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
+        if self._timer is not None:
+            self._timer.cancel()
+        for task in self.client.tasks:
+            task.cancel()
+        outcomes = [each for channel in self.channels.values() for each in channel.release(is_broken=is_broken)]
+        self.channels.clear()
+        self.publisher.close()
+        self.intake.close()
+        if self._has_session:
+            self._has_session = False
+            outcomes.append(asyncio.get_running_loop().create_future())
+            self._context.gate.consumers.disconnect(self.client.login, partial(resolve, outcomes[-1]))
+        return outcomes
+
+    async def _hang_up(self) -> None:
+        self.wire.close()
+        with suppress(TimeoutError):  # The client is not reading.
+            async with asyncio.timeout(CLOSE_S):
+                await self.wire.lost.wait()
+
+    def _on_ended(self, ending: "asyncio.Task[None]") -> None:
+        if ending is not self._ending:
+            return
+        self._begin_release(is_broken=True)
+        self.wire.abort()
+        self.ended.set_result(None)
+        if not ending.cancelled() and (error := ending.exception()) is not None:
+            log.error("amqp_connection_failed", exc_info=error)

@@ -1,0 +1,93 @@
+"""One consumer of a channel: the leases that it has not sent yet, and the acks that it has not passed on yet."""
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Final, Literal, TypeAlias
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
+from sybline.amqp_codec.fields import encode_name
+from sybline.api.in_flight import LARGE_BYTES
+from sybline.delivery.consumer import Consumer, merge_ranges
+from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.replies import Delivery
+from sybline.state_machine.sizes import average_size
+
+# "recover" requeues a message without counting a failed attempt.
+Verdict: TypeAlias = Literal["ack", "requeue", "reject", "recover"]
+_SLICE_BYTES: Final = LARGE_BYTES  # Bodies are read this much at a time, so a slow reader holds little memory.
+
+
+class AmqpConsumer:
+    """A consumer that basic.consume has started, or the poller behind basic.get on one queue."""
+
+    consumer: Consumer  # It exists once `Consumers` has opened it.
+
+    def __init__(self, tag: str, queue_number: int, *, no_ack: bool, prefetch: int, counts_deliveries: bool) -> None:
+        self.tag = tag
+        self.encoded_tag = encode_name(tag)
+        self.queue_number = queue_number
+        self.no_ack = no_ack
+        self.prefetch = prefetch or limits.AMQP_PREFETCH_MAX
+        self.counts_deliveries = counts_deliveries  # Redeliveries get the header x-delivery-count.
+        self.is_cancelled = False  # It gets no more messages, and may still ack those that it has.
+        self.is_closed = False  # Its acks have no effect any more.
+        self.unacked = 0  # Sent to the client.
+        self._unsent: deque[Delivery] = deque()
+        self._verdicts: dict[Verdict, list[PositionRange]] = {}
+        self.settlements = 0
+
+    @property
+    def has_unsent(self) -> bool:
+        return bool(self._unsent) or self.consumer.has_lease
+
+    def take_slice(self, messages: int) -> list[Delivery]:
+        """Remove and return up to this many unsent messages, and fewer if they are large."""
+        unsent, room = self._unsent, _SLICE_BYTES
+        if not unsent:
+            unsent += self.consumer.take_lease()
+        taken: list[Delivery] = []
+        while unsent and messages > 0:
+            first = unsent[0]
+            size = average_size(first.size_bytes) + ITEM_OVERHEAD_BYTES
+            count = min(first.count, messages, room // size if taken else max(1, room // size))
+            if count <= 0:
+                break
+            if count == first.count:
+                taken.append(unsent.popleft())
+            else:
+                taken.append(structs.replace(first, count=count))
+                unsent[0] = structs.replace(first, position=first.position + count, count=first.count - count)
+            messages -= count
+            room -= count * size
+        return taken
+
+    def note(self, verdict: Verdict, position: int, messages: int = 1) -> None:
+        """Record what becomes of messages. `settle` passes it on."""
+        self._verdicts.setdefault(verdict, []).append(PositionRange(position, messages))
+
+    def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
+        """Requeue what a cancelled consumer has leased and not sent, and the slice that was `taken` of it."""
+        while self.consumer.has_lease:
+            self._unsent += self.consumer.take_lease()
+        for each in (*taken, *self._unsent):
+            self.note("recover", each.position, each.count)
+        self._unsent.clear()
+        self.settle()
+
+    def settle(self) -> None:
+        """Pass the recorded verdicts on to the log."""
+        verdicts, self._verdicts = self._verdicts, {}
+        if not verdicts or self.is_closed:
+            return
+        acked: Sequence[PositionRange] = verdicts.pop("ack", ())
+        self.settlements += 1
+        self.consumer.settle(self.settlements, acked, [self._build_command(*each) for each in verdicts.items()])
+
+    def _build_command(self, verdict: Verdict, ranges: list[PositionRange]) -> Nack | Discard:
+        holder, queue = self.consumer.holder, self.consumer.queue
+        if verdict == "reject":
+            return Discard(holder, queue, merge_ranges(ranges))
+        return Nack(holder, queue, merge_ranges(ranges), batch=True, undelivered=verdict == "recover")

@@ -1,0 +1,278 @@
+"""The consumers of one channel: their prefetch, their deliveries and acks, and their end."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from sybline import limits
+from sybline.amqp.consumer import AmqpConsumer, Verdict
+from sybline.amqp.context import Client, wait_for_cluster
+from sybline.amqp.delivered import encode_messages
+from sybline.amqp.errors import Failure, no_leader_error, precondition_failed, session_ended
+from sybline.amqp.sender import Sender
+from sybline.amqp.tags import DeliveryTags, Unsettled
+from sybline.amqp_codec import methods
+from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
+from sybline.api.streams.consume import DISK_S
+from sybline.delivery.batcher import Outcome
+from sybline.delivery.multiplexer import resolve
+from sybline.state_machine.replies import Delivery, Reason, Rejected
+
+# The channel closes a minute before a lease reaches its longest life (L-5), so no lease ends behind an open tag.
+_ACK_TIMEOUT_S: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
+_LOST_QUEUE: Final = (Reason.QUEUE_NOT_FOUND, Reason.QUEUE_LOCKED)
+
+
+class ChannelConsumers:
+    """Everything that a channel has leased."""
+
+    def __init__(self, client: Client, sender: Sender, channel: int, fail: Callable[[Failure], None]) -> None:
+        """`fail` closes the channel."""
+        self._client = client
+        self._context = client.context
+        self._sender = sender
+        self._channel = channel
+        self._fail = fail
+        self.tags = DeliveryTags()
+        self.active: dict[str, AmqpConsumer] = {}  # By consumer tag.
+        self.pollers: dict[str, AmqpConsumer] = {}  # By queue.
+        self.ack_timeout_s = _ACK_TIMEOUT_S
+        self.has_timed_out = False
+        self._shared_prefetch = 0
+        # Every consumer that is not closed, cancelled ones too, with the callback for the deletion of its queue.
+        self._open: dict[AmqpConsumer, Callable[[], None]] = {}
+        self._unsettled: dict[AmqpConsumer, None] = {}  # Those with verdicts that are not passed on.
+        self._changed: asyncio.Future[None] | None = None
+        self.is_stopped = False
+
+    # --- start ---
+    def add(self, owner: AmqpConsumer) -> None:
+        """Take over a consumer that was just opened. It gets no message before `refill`."""
+        consumer = owner.consumer
+        self._open[owner] = watcher = partial(self._review, owner)
+        self._context.queue_watchers.setdefault((consumer.queue, owner.queue_number), set()).add(watcher)
+        if consumer.is_poller:
+            self.pollers[consumer.queue] = owner
+            return
+        self.active[owner.tag] = owner
+        call, holder = self._client.new_call(), consumer.holder.consumer
+        self._context.directory.stream_opened(call, consumer.queue, holder, partial(self._prefetch_of, owner))
+
+    # --- prefetch ---
+    def share_prefetch(self, messages: int) -> None:
+        """Limit the unacked messages of all consumers together. 0 means no such limit."""
+        self._shared_prefetch = messages
+        self._refill_all()
+
+    def _prefetch_of(self, owner: AmqpConsumer) -> int:
+        return min(owner.prefetch, self._shared_prefetch or owner.prefetch)
+
+    def _limited(self) -> list[AmqpConsumer]:
+        return [each for each in self._open if not (each.no_ack or each.consumer.is_poller)]
+
+    def refill(self, owner: AmqpConsumer) -> None:
+        """Give a consumer the credit that its prefetch leaves."""
+        consumer = owner.consumer
+        room = owner.prefetch - consumer.unacked
+        if self._shared_prefetch and not owner.no_ack:
+            room = min(room, self._shared_prefetch - sum([each.consumer.unacked for each in self._limited()]))
+        if room != consumer.credit:
+            consumer.add_credit(room - consumer.credit)
+
+    def _refill_all(self) -> None:
+        """Offer the shared room to every consumer. Those that lease too much together send it later."""
+        for owner in self.active.values():
+            self.refill(owner)
+            if owner.has_unsent:
+                self._sender.offer(owner, self._send_slice)
+
+    # --- deliveries ---
+    def on_change(self, owner: AmqpConsumer) -> None:
+        """React to a lease, a commit of acks, or a failure. `Consumers` may be iterating, so closing is deferred."""
+        if owner not in self._open:
+            return
+        consumer = owner.consumer
+        if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
+            asyncio.get_running_loop().call_soon(self._review, owner)
+        elif consumer.has_lease:
+            self._sender.offer(owner, self._send_slice)
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
+
+    async def _send_slice(self, owner: AmqpConsumer) -> None:
+        if owner.is_cancelled or self.is_stopped:
+            return
+        is_shared, room = self._shared_prefetch and not owner.no_ack, limits.AMQP_PREFETCH_MAX
+        if is_shared:
+            room = self._shared_prefetch - sum([each.unacked for each in self._limited()])
+        if not (deliveries := owner.take_slice(room)):
+            return
+        await self.send(owner, deliveries)
+        if is_shared:
+            self._refill_all()
+        elif owner.has_unsent:
+            self._sender.offer(owner, self._send_slice)
+
+    async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
+        """Read and write messages, and return how many still existed."""
+        size = body_bytes_of(deliveries)
+        if size <= LARGE_BYTES:
+            return await self._write(owner, deliveries)
+        reservation = await self._sender.reserve(size)
+        try:
+            sent = await self._write(owner, deliveries)
+            await self._client.wire.writable.wait()
+        finally:
+            reservation.release()
+        return sent
+
+    async def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
+        client, queue = self._client, owner.consumer.queue
+        split, facts = client.machine().dead_letters(queue, deliveries)
+        read = [each async for each in self._context.bodies.read_columns(queue, split, facts, within_s=DISK_S)]
+        if owner.is_cancelled or self.is_stopped or not client.wire.is_open:
+            owner.requeue_unsent(deliveries)
+            return 0
+        sent = 0
+        for columns in read:
+            client.wire.write(encode_messages(client, self._channel, self.tags, owner, columns))
+            sent += sum(columns.counts)
+        owner.consumer.sent(0, sum([each.count for each in deliveries]) - sent)
+        if owner.no_ack:
+            owner.settle()
+            self.refill(owner)
+        return sent
+
+    # --- acks ---
+    def note(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:
+        """Record what becomes of messages that were taken from `tags`. `flush` passes it on."""
+        for _, (owner, position) in taken:
+            owner.unacked -= 1
+            owner.note(verdict, position)
+            self._unsettled[owner] = None
+
+    def flush(self) -> None:
+        """Pass on the acks and nacks, and grant the credit that they free."""
+        if not self._unsettled:
+            return
+        for owner in self._unsettled:
+            owner.settle()
+            if not (owner.is_cancelled or self._shared_prefetch):
+                self.refill(owner)
+        self._unsettled.clear()
+        if self._shared_prefetch:
+            self._refill_all()
+
+    async def wait_until_settled(self) -> None:
+        """Return once the acks and nacks so far are committed, or have failed."""
+        self.flush()
+        due = [(each, each.settlements) for each in self._open if not each.consumer.is_settled]
+        for owner, tag in due:
+            self._context.gate.multiplexer.end_linger()
+            while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.consumer.failure):
+                await self._wait_for_change()
+
+    async def _wait_for_change(self) -> None:
+        self._changed = asyncio.get_running_loop().create_future()
+        await wait_for_cluster(self._changed)
+
+    def check_timeout(self, now_s: float) -> None:
+        """Close the channel if a message is unacked for too long. Call this periodically."""
+        if self.tags.oldest_age_s(now_s) > self.ack_timeout_s:
+            self.has_timed_out = True
+            text = f"delivery acknowledgement on channel {self._channel} timed out after {self.ack_timeout_s:g} s"
+            self._fail(precondition_failed(f"{text}; ack long work earlier"))
+
+    # --- the end ---
+    def _review(self, owner: AmqpConsumer) -> None:
+        """Handle a consumer that has failed, has lost its queue, or was cancelled."""
+        if owner.is_closed or self.is_stopped:
+            return
+        consumer, machine = owner.consumer, self._client.machine()
+        failure = consumer.failure
+        has_lost_queue = isinstance(failure, Rejected) and failure.reason in _LOST_QUEUE
+        if machine.queue_number(consumer.queue) != owner.queue_number:
+            self._cancel(owner, notifies=True)
+            self._close(owner)
+        elif failure is not None and not has_lost_queue:
+            self._fail(failure)
+        elif consumer.too_late:
+            self._fail(precondition_failed("a message was acked after its lease had ended, and is delivered again"))
+        elif not machine.has_session(self._client.login):
+            self._fail(session_ended())
+        elif not owner.is_cancelled and self._context.parts.log.status().leader is None:
+            self._fail(no_leader_error())
+        else:
+            self._cancel(owner, notifies=True)
+            owner.requeue_unsent()
+            if consumer.is_drained and consumer.is_settled and not (consumer.unacked or consumer.is_subscribed):
+                self._close(owner)
+
+    def _cancel(self, owner: AmqpConsumer, *, notifies: bool) -> None:
+        if owner.is_cancelled:
+            return
+        owner.is_cancelled = True
+        consumer = owner.consumer
+        consumer.drain()
+        if consumer.is_poller:
+            del self.pollers[consumer.queue]
+            return
+        del self.active[owner.tag]
+        self._context.directory.stream_closed(consumer.queue, consumer.holder.consumer)
+        if notifies:
+            self._context.gate.consumers.unsubscribe(consumer, _leave_to_renewal)
+            if self._client.supports("consumer_cancel_notify"):
+                self._client.send(self._channel, methods.BasicCancel(owner.tag, no_wait=True))
+
+    async def cancel(self, owner: AmqpConsumer) -> None:
+        """End a consumer at the client's request. Its unacked messages stay with the channel."""
+        self._cancel(owner, notifies=False)
+        while not (owner.is_closed or self.is_stopped):
+            owner.requeue_unsent()
+            if owner.consumer.is_drained:
+                break
+            await self._wait_for_change()
+        await self.wait_until_settled()
+        ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._context.gate.consumers.unsubscribe(owner.consumer, partial(resolve, ended))
+        await wait_for_cluster(ended)
+        self._review(owner)
+
+    def close_idle_pollers(self) -> None:
+        """Close the pollers that hold nothing, so that a channel keeps no session for each queue that it has tried."""
+        for owner in [each for each in self.pollers.values() if not each.consumer.unacked]:
+            self._cancel(owner, notifies=False)
+
+    def _close(self, owner: AmqpConsumer, *, is_broken: bool = False) -> "asyncio.Future[Outcome]":
+        key, watchers = (owner.consumer.queue, owner.queue_number), self._context.queue_watchers
+        watchers[key].remove(self._open.pop(owner))
+        if not watchers[key]:
+            del watchers[key]
+        owner.settle()
+        owner.is_closed = True
+        closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
+        if self._shared_prefetch:
+            self._refill_all()
+        return closed
+
+    def stop(self) -> None:
+        """Send nothing more, because the channel is closing."""
+        self.is_stopped = True
+        for owner in self._open:
+            owner.consumer.stop_leasing()
+
+    def close(self, *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
+        """Close all consumers and requeue their messages. With `is_broken`, that counts as for a crash (N-5)."""
+        self.stop()
+        self.tags.unacked.clear()
+        for owner in list(self._open):
+            self._cancel(owner, notifies=False)
+        return [self._close(owner, is_broken=is_broken or self.has_timed_out) for owner in list(self._open)]
+
+
+def _leave_to_renewal(_outcome: Outcome) -> None:
+    """Ignore the outcome of an Unsubscribe, which `Consumers` repeats if it has failed."""

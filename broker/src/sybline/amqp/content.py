@@ -1,0 +1,185 @@
+"""Assembles and validates the messages that a channel publishes: a method, a content header and body frames."""
+
+from contextlib import suppress
+from math import ceil
+from typing import Final, Protocol
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.amqp.context import Client
+from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
+from sybline.amqp.intake import Intake
+from sybline.amqp.names import check_text, stored_exchange
+from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
+from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
+from sybline.amqp_codec.method_codec import decode_method
+from sybline.amqp_codec.methods import BasicPublish
+from sybline.amqp_codec.properties import join_properties, split_properties
+from sybline.api.errors import quote
+from sybline.api.header_sets import amqp_header_set
+from sybline.state_machine.commands import NO_MARKS, Marks
+from sybline.state_machine.replies import Rejected
+
+_DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
+_CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
+
+
+class Origin(Protocol):
+    """The channel of a published message."""
+
+    number: int
+    is_open: bool
+
+    def confirm(self, tag: int) -> None:
+        """Ack the messages up to this tag that have no confirm yet."""
+
+    def deny(self, tag: int) -> None:
+        """Nack one message."""
+
+    def reject(self, rejected: Rejected) -> None:
+        """Close the channel."""
+
+
+class Target(Struct, frozen=True, gc=False):
+    """Where a message is published."""
+
+    method: BasicPublish
+    destination: tuple[str, str]  # The routing key, and the exchange by its name in the log.
+
+
+class Published(Struct, gc=False):
+    """A message that waits to be stored."""
+
+    origin: Origin
+    tag: int  # Its confirm tag, or 0 if the channel has no confirms.
+    target: Target
+    headers: bytes  # See `api.header_sets`.
+    marks: Marks
+    body: bytes
+
+
+class ContentReader:
+    """The message that one channel is receiving. Consecutive messages often repeat their method and properties."""
+
+    target: Target  # These three describe the message whose body `add` has returned.
+    headers: bytes
+    marks: Marks
+
+    def __init__(self, client: Client, intake: Intake) -> None:
+        self._client = client
+        self._intake = intake
+        self._message_bytes_max = client.context.parts.body_bytes_max
+        self.expected = 0  # The type of the next frame, or 0 between messages.
+        self.reply_queue = ""  # The queue of the channel's direct reply-to consumer.
+        self._last_method = b""
+        self._last_properties: bytes | None = None
+        self._size = self._held_bytes = 0
+        self._body = bytearray()
+
+    def begin(self, payload: bytes) -> None:
+        """Read a basic.publish."""
+        if payload != self._last_method:
+            method = decode_method(payload)
+            assert isinstance(method, BasicPublish)
+            if method.immediate:
+                raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true is not supported; set an expiration of 0")
+            check_text(method.exchange, method.routing_key)
+            self.target = Target(method, (method.routing_key, stored_exchange(method.exchange)))
+            self._last_method = payload
+        self.expected = HEADER_FRAME
+
+    def add(self, kind: int, payload: bytes) -> bytes | None:
+        """Read the next frame of the message, and return the body if it is complete."""
+        if kind != self.expected:
+            wanted = "content header" if self.expected == HEADER_FRAME else "content body"
+            raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a {wanted}, got a frame of type {kind}")
+        if kind == HEADER_FRAME:
+            self._read_header(payload)
+            self.expected = BODY_FRAME if self._size else 0
+            return None if self._size else b""
+        if len(payload) == self._size and not self._body:
+            self.expected = 0
+            return payload
+        if len(self._body) + len(payload) > self._size:
+            raise AmqpError(ReplyCode.FRAME_ERROR, f"the body frames exceed the announced {self._size} bytes")
+        self._body += payload
+        self._hold(len(payload))
+        if len(self._body) < self._size:
+            return None
+        body = bytes(self._body)
+        self.reset()
+        return body
+
+    def _hold(self, size: int) -> None:
+        self._held_bytes += size
+        self._intake.add_incomplete(size)
+
+    def reset(self) -> None:
+        """Forget the message."""
+        self._intake.incomplete_bytes -= self._held_bytes
+        self._body.clear()
+        self.expected = self._held_bytes = 0
+
+    def _read_header(self, payload: bytes) -> None:
+        if len(payload) < CONTENT_HEAD.size:
+            raise MalformedData(f"a content header cannot have only {len(payload)} bytes")
+        class_id, _, self._size = CONTENT_HEAD.unpack_from(payload)
+        if class_id != BASIC_CLASS:
+            raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a content header of class 60, not {class_id}")
+        properties = payload[CONTENT_HEAD.size :]
+        if properties != self._last_properties:
+            self._read_properties(properties)
+        if self._size + len(self.headers) > self._message_bytes_max:
+            raise precondition_failed(
+                f"message size {self._size + len(self.headers)} is larger than configured max size "
+                f"{self._message_bytes_max}; send less, or raise limits.body_bytes_max"
+            )
+
+    def _read_properties(self, properties: bytes) -> None:
+        self._last_properties = None
+        if len(properties) > limits.HEADERS_BYTES_MAX:
+            text = f"properties of {len(properties)} bytes exceed the limit of {limits.HEADERS_BYTES_MAX} bytes"
+            raise precondition_failed(text)
+        values = split_properties(properties)
+        self.marks = NO_MARKS
+        if "headers" in values or "priority" in values or "expiration" in values:
+            self.marks = _read_marks(values, decode_table(values.get("headers", b"")))
+        user = self._client.login.user
+        if "user-id" in values and (claimed := values["user-id"].decode(errors="replace")) != user:
+            raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
+        if values.get("reply-to") == _DIRECT_REPLY_TO:
+            if not self.reply_queue:
+                raise precondition_failed(f"fast reply consumer does not exist; consume {limits.DIRECT_REPLY_TO} first")
+            properties = join_properties(values | {"reply-to": self.reply_queue.encode()})
+        elif len(properties) <= _CACHED_BYTES_MAX:
+            self._last_properties = properties
+        self.headers = amqp_header_set(properties)
+
+
+def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
+    if headers.get("CC") or headers.get("BCC"):
+        raise precondition_failed("the headers CC and BCC are not supported; publish once for each routing key")
+    marks = Marks(
+        delay_ms=_read_delay_ms(headers.get("x-delay")),
+        ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
+        priority=int.from_bytes(properties.get("priority", b"")),
+    )
+    return NO_MARKS if marks == NO_MARKS else marks
+
+
+def _read_ttl_ms(expiration: bytes) -> int:
+    if not expiration.isdigit() or int(expiration) > limits.TTL_MS_MAX:
+        shown = quote(expiration.decode(errors="replace"))
+        raise precondition_failed(f"invalid expiration {shown} for message: it must be 0 to {limits.TTL_MS_MAX} ms")
+    return max(int(expiration), limits.TTL_MS_MIN)
+
+
+def _read_delay_ms(value: object) -> int:
+    """Accept what RabbitMQ's plugin accepts: any number, also as a string. A negative one means no delay."""
+    if value is None:
+        return 0
+    with suppress(ValueError):
+        if isinstance(value, int | float | str) and float(value) <= limits.DELAY_MS_MAX:
+            return ceil(max(0.0, float(value)))
+    raise precondition_failed(f"invalid header x-delay: it must be a number of up to {limits.DELAY_MS_MAX} ms")

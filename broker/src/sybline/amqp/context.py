@@ -1,0 +1,142 @@
+"""What all connections of a listener share, and what the parts of one connection share."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Coroutine, Mapping
+from typing import Any, cast
+
+import structlog
+
+from sybline import limits
+from sybline.amqp.errors import AmqpError, Failure, ReplyCode, to_amqp_error
+from sybline.amqp.wire import Wire
+from sybline.amqp_codec.method_codec import method_frame
+from sybline.amqp_codec.methods import AmqpMethod
+from sybline.api.call import Call, Context
+from sybline.api.errors import quote
+from sybline.api.server import ApiServer
+from sybline.errors import DeadlinePassed
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AnyCommand, Caller
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
+
+log = structlog.get_logger(__name__)
+
+
+class AmqpContext:
+    """The member's components, and the counters of the listener."""
+
+    def __init__(self, api: ApiServer, *, version: str, virtual_host: str, needs_certificate: bool) -> None:
+        self.parts, self.gate, self.bodies, self.directory = api.parts, api.gate, api.bodies, api.directory
+        self.machine = api.parts.machine
+        self.version = version
+        self.virtual_host = virtual_host
+        self.needs_certificate = needs_certificate
+        self.is_cut_off = False  # This member has had no leader for AMQP_LEADERLESS_S_MAX.
+        self.errors = Counter[int]()  # Closed channels and connections, by reply code.
+        self.unroutable = 0
+        # Callbacks of consumers for the deletion of their queue, by its name and number.
+        self.queue_watchers: dict[tuple[str, int], set[Callable[[], None]]] = {}
+
+
+class _PeerContext:
+    """The part of gRPC's context that a `Call` reads."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+
+    def invocation_metadata(self) -> tuple[()]:
+        return ()
+
+    def time_remaining(self) -> None:
+        return None
+
+    def peer(self) -> str:
+        return f"amqp:{self._address}"
+
+
+class Client:
+    """The client of one connection: who it is, how to write to it, and how to run commands in its name."""
+
+    def __init__(self, context: AmqpContext, wire: Wire, fail: Callable[[Failure], None]) -> None:
+        """`fail` closes the connection with an error."""
+        self.context = context
+        self.machine = context.machine
+        self.wire = wire
+        self.fail = fail
+        self.login = Caller("", b"")
+        self.properties: Mapping[str, Any] = {}
+        self.tasks: set[asyncio.Task[None]] = set()
+
+    def supports(self, capability: str) -> bool:
+        """Return whether the client has announced an extension."""
+        capabilities = self.properties.get("capabilities")
+        return isinstance(capabilities, dict) and capabilities.get(capability) is True
+
+    def send(self, channel: int, method: AmqpMethod) -> None:
+        self.wire.reply(method_frame(channel, method))
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        """Run a task until the connection closes. A bug in it closes only this connection (C-9)."""
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
+        self.tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("amqp_connection_failed", exc_info=error)
+            self.fail(AmqpError(ReplyCode.INTERNAL_ERROR, "internal error of this member"))
+
+    # --- the cluster ---
+    def new_call(self) -> Call:
+        """Return a call with the default deadline, for the parts that all protocols share."""
+        clock = self.context.parts.clock
+        call = Call(cast("Context", _PeerContext(self.wire.address)), clock, clock.monotonic_s())
+        call.caller = self.login
+        return call
+
+    async def catch_up(self) -> None:
+        """Wait until this member has applied everything that is committed (G-6)."""
+        await self.context.gate.catch_up(self.new_call())
+
+    async def propose(self, command: AnyCommand) -> AnyReply:
+        """Replicate and audit a command, and return its reply, which may be a rejection."""
+        return await self.context.gate.propose(self.new_call(), command)
+
+    async def execute(self, command: AnyCommand) -> AnyReply:
+        """Like `propose`, but raise a rejection as an error."""
+        reply = await self.propose(command)
+        if isinstance(reply, Rejected):
+            raise self.error(reply)
+        return reply
+
+    def error(self, failure: Failure) -> AmqpError:
+        return to_amqp_error(failure, self.context.virtual_host)
+
+    def describe(self, kind: str, name: str) -> str:
+        """Name a queue or an exchange in an error, as RabbitMQ does."""
+        return f"{kind} {quote(name)} in vhost {quote(self.context.virtual_host)}"
+
+    def check_permission(self, action: Action, *entities: str) -> None:
+        """Check a permission in the local state."""
+        if (rejected := self.machine().authorise(self.login, action, entities)) is not None:
+            raise self.error(rejected)
+
+    def check_not_foreign(self, queue: str) -> None:
+        """Check in the local state that a queue is not exclusive to another client."""
+        if self.machine().is_foreign_queue(queue, self.login):
+            raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))
+
+
+async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:
+    """Wait for something that a commit brings about.
+
+    Raises:
+        DeadlinePassed: it did not happen within the deadline of a call.
+    """
+    if not outcome.done():
+        await asyncio.wait((outcome,), timeout=limits.CALL_DEADLINE_S_MAX)
+        if not outcome.done():
+            raise DeadlinePassed

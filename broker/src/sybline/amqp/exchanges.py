@@ -1,0 +1,129 @@
+"""The methods of the class exchange: declare, delete, bind and unbind."""
+
+from typing import Final
+
+from sybline.amqp.context import Client
+from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
+from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.amqp.names import check_not_default, check_not_reserved, check_text
+from sybline.amqp.queues import remove_binding
+from sybline.amqp_codec import arguments, methods
+from sybline.api.validation import check_binding_key, check_exchange_name
+from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.state_machine import commands
+from sybline.state_machine.access import forbidden
+from sybline.state_machine.actions import Action
+from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
+from sybline.state_machine.read_exchanges import DeclaredExchange
+from sybline.state_machine.replies import Done, Reason, Rejected
+
+# Clients declare the exchanges that they use at every start, so any user of messages may learn that one exists.
+_SEEING: Final = (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES)
+_ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
+
+
+async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
+    """Create an exchange, or check an existing one without writing to the log."""
+    name = method.exchange
+    check_text(name)
+    if not (method.passive and not name):
+        check_not_default(name)
+    while True:  # It repeats only if another client has created the exchange in between.
+        await client.catch_up()
+        found = _ROUTING_KEYS if name in ("", ROUTING_KEYS_ALIAS) else client.machine().declared_exchange(name)
+        if found is not None or method.passive:
+            _check_visible(client, name)
+            if found is None:
+                raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
+            if not method.passive:
+                _compare(client, found, method)
+            return methods.ExchangeDeclareOk()
+        command = _build_declaration(client, method)
+        check_not_reserved("exchange", name)
+        reply = await client.propose(command)
+        if reply == Done():
+            return methods.ExchangeDeclareOk()
+        if isinstance(reply, Rejected) and reply.reason is not Reason.EXCHANGE_EXISTS:
+            raise client.error(reply)
+
+
+def _check_visible(client: Client, name: str) -> None:
+    machine, user = client.machine(), client.login.user
+    if not machine.has_session(client.login):
+        raise client.error(Rejected(Reason.UNAUTHENTICATED))
+    if not (machine.permits(user, Action.CREATE_QUEUE, name) or any(machine.permits(user, each) for each in _SEEING)):
+        raise client.error(forbidden(Action.CREATE_QUEUE, name))
+
+
+def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> commands.DeclareExchange:
+    name = method.exchange
+    check_exchange_name(name, field="exchange")
+    with checking_arguments(client.describe("exchange", name)):
+        kind = arguments.exchange_kind(method.exchange_type, method.arguments)
+        alternate = arguments.alternate_exchange(method.arguments)
+    if alternate:
+        check_exchange_name(alternate, field="alternate-exchange", what="alternate-exchange")
+    declaration = write_declaration({"durable": method.durable, "alternate-exchange": alternate or None})
+    return commands.DeclareExchange(
+        client.login, name, kind, alternate, method.auto_delete, method.internal, declaration
+    )
+
+
+def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
+    """Compare an exchange with its declaration. One that an administrator has created may have any alternate."""
+    wanted, traits = _build_declaration(client, method), found.traits
+    received = {"type": wanted.kind, "auto_delete": wanted.auto_delete, "internal": wanted.is_internal}
+    current = {"type": found.kind, "auto_delete": traits.auto_delete, "internal": traits.is_internal}
+    if traits.declaration:
+        received |= {"durable": method.durable, "alternate-exchange": wanted.alternate or None}
+        current |= read_declaration(traits.declaration)
+    elif wanted.alternate:
+        received["alternate-exchange"], current["alternate-exchange"] = wanted.alternate, found.alternate or None
+    check_equivalent(client.describe("exchange", method.exchange), received, current)
+
+
+def _check_named(*names: str) -> None:
+    """Reject the default exchange, and Sybline's routing keys, to which only queues can be bound."""
+    check_text(*names)
+    check_not_default(*names)
+    if ROUTING_KEYS_ALIAS in names:
+        text = f"exchange '{ROUTING_KEYS_ALIAS}' is built in, and only queues can be bound to it"
+        raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
+
+
+async def delete_exchange(client: Client, method: methods.ExchangeDelete) -> methods.ExchangeDeleteOk:
+    """Delete an exchange, if it exists."""
+    name = method.exchange
+    _check_named(name)
+    check_not_reserved("exchange", name)
+    if method.if_unused:
+        await client.catch_up()
+        client.check_permission(Action.DELETE_QUEUE, name)
+        if (found := client.machine().declared_exchange(name)) is not None and found.bindings:
+            raise precondition_failed(f"{client.describe('exchange', name)} in use")
+    await client.execute(commands.DeleteExchange(client.login, name))
+    return methods.ExchangeDeleteOk()
+
+
+def _read_binding(method: methods.ExchangeBind | methods.ExchangeUnbind) -> Binding:
+    _check_named(method.source, method.destination)
+    check_text(method.routing_key)
+    check_binding_key(method.routing_key, field="routing_key")
+    return Binding(method.source, method.routing_key, method.destination, to_exchange=True)
+
+
+async def bind_exchange(client: Client, method: methods.ExchangeBind) -> methods.ExchangeBindOk:
+    """Bind an exchange to another one. An existing binding writes nothing to the log."""
+    binding = _read_binding(method)
+    await client.catch_up()
+    if client.machine().has_binding(binding):
+        _check_visible(client, binding.destination)
+    else:
+        await client.execute(commands.AddBinding(client.login, *binding))
+    return methods.ExchangeBindOk()
+
+
+async def unbind_exchange(client: Client, method: methods.ExchangeUnbind) -> methods.ExchangeUnbindOk:
+    """Remove a binding between two exchanges, if it exists."""
+    await remove_binding(client, commands.RemoveBinding(client.login, *_read_binding(method)))
+    return methods.ExchangeUnbindOk()

@@ -1,0 +1,95 @@
+"""The steps from the protocol header to an open connection: start, login, tune and open."""
+
+from typing import Any, Final
+
+from sybline import limits
+from sybline.amqp.context import AmqpContext, Client
+from sybline.amqp.errors import AmqpError, ReplyCode
+from sybline.amqp_codec import methods
+from sybline.amqp_codec.fields import decode_table
+from sybline.amqp_codec.frames import FRAME_BYTES_MIN
+from sybline.api.errors import CallError, escape, quote
+from sybline.state_machine.commands import Caller, ConnectionInfo
+from sybline.state_machine.read import Credential
+from sybline.state_machine.replies import Reason, Rejected
+
+_CAPABILITIES: Final = (
+    "publisher_confirms",
+    "basic.nack",
+    "consumer_cancel_notify",
+    "exchange_exchange_bindings",
+    "connection.blocked",
+    "authentication_failure_close",
+    "per_consumer_qos",
+    "direct_reply_to",
+)
+TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME_BYTES_MAX, limits.AMQP_HEARTBEAT_S)
+
+
+def build_start(context: AmqpContext) -> methods.ConnectionStart:
+    """Return the first method, which says what this member supports."""
+    properties = {
+        "product": "Sybline",
+        "version": context.version,
+        "platform": "Python",
+        "cluster_name": context.parts.cluster_id,
+        "capabilities": dict.fromkeys(_CAPABILITIES, True),
+    }
+    return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN", b"en_US")
+
+
+def _refused(why: str) -> AmqpError:
+    return AmqpError(ReplyCode.ACCESS_REFUSED, f"Login was refused: {why}")
+
+
+async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential:
+    """Verify the client's password, with the hasher and the throttle of all protocols."""
+    if client.context.needs_certificate and not client.wire.has_certificate:
+        raise _refused("this member requires a client certificate")
+    try:
+        return await client.context.gate.passwords.authenticate(client.new_call(), *_read_password(method))
+    except CallError as error:
+        if error.code == "UNAVAILABLE":
+            raise
+        raise _refused(error.text) from error
+
+
+def _read_password(method: methods.ConnectionStartOk) -> tuple[str, str]:
+    values: list[Any]
+    if method.mechanism == "PLAIN":
+        values = method.response.decode(errors="replace").split("\0")[1:]
+    elif method.mechanism == "AMQPLAIN":
+        table = decode_table(method.response)
+        values = [table.get("LOGIN"), table.get("PASSWORD")]
+    else:
+        raise _refused(f"the mechanism {quote(method.mechanism)} is not supported; use PLAIN")
+    match values:
+        case [str(username), str(password)]:
+            return username, password
+    raise _refused(f"the response of {method.mechanism} must have a user name and a password")
+
+
+def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
+    """Return the limits that the client has chosen. For channels and frames, 0 means those that were offered."""
+    channels, frame_bytes = method.channel_max or TUNE.channel_max, method.frame_max or TUNE.frame_max
+    if channels > TUNE.channel_max:
+        raise AmqpError(ReplyCode.NOT_ALLOWED, f"channel_max must be at most {TUNE.channel_max}, not {channels}")
+    if not FRAME_BYTES_MIN <= frame_bytes <= TUNE.frame_max:
+        text = f"frame_max must be from {FRAME_BYTES_MIN} to {TUNE.frame_max}, not {frame_bytes}"
+        raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+    return methods.ConnectionTune(channels, frame_bytes, method.heartbeat)
+
+
+async def open_session(client: Client, credential: Credential, method: methods.ConnectionOpen) -> Caller:
+    """Open the session of the connection (S-13). A URL that ends with a slash gives some clients an empty host."""
+    context = client.context
+    if method.virtual_host not in ("", context.virtual_host):
+        text = f"vhost {quote(method.virtual_host)} not found; the only one is {quote(context.virtual_host)}"
+        raise AmqpError(ReplyCode.NOT_ALLOWED, f"{text} (the setting amqp.virtual_host)")
+    name = client.properties.get("connection_name") or client.properties.get("product")
+    name = escape(name) if isinstance(name, str) else ""
+    info = ConnectionInfo("amqp", client.wire.address, name, context.parts.log.status().member)
+    login = await context.gate.consumers.connect(credential, info)
+    if isinstance(login, Rejected):
+        raise _refused("the password has changed") if login.reason is Reason.INVALID_LOGIN else client.error(login)
+    return login

@@ -1,0 +1,93 @@
+"""Bounds the bytes that a connection has read and not yet stored (Z-7).
+
+A connection may always hold a little. For more it needs a share of the member's memory for receiving, and it is not
+read until it has one. It gives the share up after each commit, so that busy publishers take turns.
+"""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from sybline import limits
+from sybline.amqp.context import Client
+from sybline.amqp.errors import AmqpError, ReplyCode
+from sybline.api.in_flight import LARGE_BYTES, Reservation
+from sybline.errors import Overloaded
+
+ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.
+
+
+class Intake:
+    """The byte counts of one connection. Call `update` after changing them."""
+
+    def __init__(self, client: Client) -> None:
+        parts = client.context.parts
+        self._client = client
+        self._now_s = parts.clock.monotonic_s
+        self._receiving = parts.in_flight.receiving
+        self._share_bytes = parts.request_bytes_max
+        self.waiting_bytes = 0  # Frames and messages that will be handled without further input.
+        self.incomplete_bytes = 0  # Bodies and transactions that need further input.
+        self.is_blocked = False  # The cluster accepts no publishes.
+        self._share: Reservation | None = None
+        self._share_since_s = 0.0
+        self._reserving: asyncio.Task[None] | None = None
+        self._is_paused = False
+
+    def add_incomplete(self, size: int) -> None:
+        """Count bytes of a body or a transaction.
+
+        Raises:
+            AmqpError: there are too many. Pausing would not help, because only further input frees them.
+        """
+        self.incomplete_bytes += size
+        if self.incomplete_bytes > 2 * self._share_bytes:
+            text = f"incomplete messages and open transactions exceed {2 * self._share_bytes} bytes; commit more often"
+            raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
+
+    def update(self, *, has_committed: bool = False) -> None:
+        """Take or release the share, and pause or resume reading."""
+        is_small = self.waiting_bytes + self.incomplete_bytes <= LARGE_BYTES
+        if is_small and self._share is None and not self._is_paused:
+            return
+        if is_small or has_committed or self.is_blocked:
+            self.release()
+        if not (is_small or self.is_blocked or self._share or self._reserving):
+            self._take(self._receiving.try_reserve(self._holder, self._share_bytes))
+            if self._share is None:
+                self._reserving = self._client.spawn(self._reserve())
+        self._is_paused = not is_small and (self._share is None or self.waiting_bytes > self._share_bytes // 2)
+        self._client.wire.set_paused(self, is_paused=self._is_paused)
+
+    @property
+    def _holder(self) -> bytes:
+        """Return the user, who gets at most half of the memory with any number of connections."""
+        return self._client.login.user.encode()
+
+    def _take(self, share: Reservation | None) -> None:
+        self._share, self._share_since_s = share, self._now_s()
+
+    async def _reserve(self) -> None:
+        while self._share is None:  # This ends with the connection. Those who hold the shares have a deadline.
+            with suppress(Overloaded):
+                within_s = limits.AMQP_UPLOAD_S_MAX
+                self._take(await self._receiving.reserve(self._holder, self._share_bytes, within_s=within_s))
+        self._reserving = None
+        self.update()
+
+    def check_progress(self) -> None:
+        """Close the connection if it has held its share for too long without a commit."""
+        if self._share is not None and self._now_s() - self._share_since_s > limits.AMQP_UPLOAD_S_MAX:
+            text = f"a large message or transaction was not completed within {limits.AMQP_UPLOAD_S_MAX:g} s"
+            self._client.fail(AmqpError(ReplyCode.RESOURCE_ERROR, text))
+
+    def release(self) -> None:
+        """Give up the share."""
+        if self._share is not None:
+            self._share.release()
+            self._share = None
+
+    def close(self) -> None:
+        """Release everything. A closing connection is read only for its last frames, which it does not keep."""
+        self.waiting_bytes = self.incomplete_bytes = 0
+        self.update()

@@ -1,0 +1,42 @@
+"""The names of queues and exchanges, as AMQP clients and as the log have them (R-9)."""
+
+import secrets
+from typing import Final
+
+from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
+from sybline.api.errors import quote
+from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+
+_RESERVED_PREFIX: Final = "amq."
+_STORED: Final = {"": BY_QUEUE_NAME, ROUTING_KEYS_ALIAS: ""}
+
+
+def stored_exchange(name: str) -> str:
+    """Return the name that an exchange has in the log."""
+    return _STORED.get(name, name)
+
+
+def random_name(prefix: str) -> str:
+    """Return a name that nobody can guess."""
+    return prefix + secrets.token_urlsafe(16)
+
+
+def check_text(*names: str) -> None:
+    """Reject short strings that were not UTF-8."""
+    for name in names:
+        try:
+            name.encode()
+        except UnicodeEncodeError as error:
+            raise precondition_failed(f"name {quote(name)} is not valid UTF-8") from error
+
+
+def check_not_reserved(kind: str, name: str) -> None:
+    """Reject a name that only the broker may give or take away."""
+    if name.startswith(_RESERVED_PREFIX):
+        raise AmqpError(ReplyCode.ACCESS_REFUSED, f"{kind} name {quote(name)} contains reserved prefix 'amq.*'")
+
+
+def check_not_default(*exchanges: str) -> None:
+    """Reject a change of the default exchange."""
+    if "" in exchanges or BY_QUEUE_NAME in exchanges:
+        raise AmqpError(ReplyCode.ACCESS_REFUSED, "operation not permitted on the default exchange")

@@ -1,0 +1,167 @@
+"""The methods with which a channel starts and ends consuming: qos, consume, cancel and get."""
+
+from functools import partial
+from typing import Final
+
+from sybline import limits
+from sybline.amqp.consumer import AmqpConsumer
+from sybline.amqp.consuming import ChannelConsumers
+from sybline.amqp.content import ContentReader
+from sybline.amqp.context import Client
+from sybline.amqp.declarations import read_declaration
+from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.amqp.names import random_name
+from sybline.amqp.queues import QueueMethods
+from sybline.amqp_codec import arguments, methods
+from sybline.api.errors import quote
+from sybline.state_machine.access import forbidden
+from sybline.state_machine.actions import Action
+from sybline.state_machine.replies import Reason, Rejected
+
+_POLLERS_KEPT: Final = 16  # Per channel, besides those with unacked messages.
+
+
+class ReceivingMethods:
+    """The handlers of one channel."""
+
+    def __init__(
+        self, client: Client, channel: int, consumers: ChannelConsumers, queues: QueueMethods, content: ContentReader
+    ) -> None:
+        self._client = client
+        self._context = client.context
+        self._channel = channel
+        self._consumers = consumers
+        self._queues = queues
+        self._content = content
+        self._prefetch = 0  # Of later consumers.
+
+    async def qos(self, method: methods.BasicQos) -> methods.BasicQosOk:
+        if method.prefetch_size:
+            raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "prefetch_size is not supported; use prefetch_count")
+        # Of any product but RabbitMQ, kombu expects a limit for the channel that also reaches running consumers.
+        if method.is_global or self._client.properties.get("product") == "py-amqp":
+            self._consumers.share_prefetch(method.prefetch_count)
+        else:
+            self._prefetch = method.prefetch_count
+        return methods.BasicQosOk()
+
+    # --- consume ---
+    async def consume(self, method: methods.BasicConsume) -> None:
+        """Start a consumer. It sends the reply itself, because no delivery may precede that."""
+        consumers, queue = self._consumers, self._queues.resolve(method.queue)
+        tag = method.consumer_tag or random_name("amq.ctag-")
+        if tag in consumers.active:
+            raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
+        with checking_arguments(self._client.describe("consumer of queue", queue)):
+            arguments.check_supported(method.arguments)
+            timeout_ms = arguments.consumer_timeout_ms(method.arguments)
+        is_reply_consumer = queue == limits.DIRECT_REPLY_TO
+        if is_reply_consumer:
+            queue = await self._declare_reply_queue(method)
+        elif method.exclusive and await self._context.directory.count_streams(self._client.new_call(), queue):
+            self._check_access(queue)
+            raise self._in_exclusive_use(queue)
+        owner = await self._open(queue, tag, method)
+        consumers.add(owner)
+        self._shorten_timeout(queue, timeout_ms)
+        if is_reply_consumer:
+            self._content.reply_queue = queue
+        if not method.no_wait:
+            self._client.send(self._channel, methods.BasicConsumeOk(tag))
+        consumers.refill(owner)
+
+    async def _open(self, queue: str, tag: str, method: methods.BasicConsume) -> AmqpConsumer:
+        client = self._client
+        if self._context.gate.multiplexer.scheduler.consumers >= limits.AMQP_CONSUMERS_MAX:
+            text = f"this member has its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
+            raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
+        await client.catch_up()
+        self._check_access(queue)
+        owner = self._new_consumer(queue, tag, no_ack=method.no_ack)
+        on_change = partial(self._consumers.on_change, owner)
+        opened = await self._context.gate.consumers.open(client.login, queue, on_change, is_sole=method.exclusive)
+        if isinstance(opened, Rejected):
+            raise self._in_exclusive_use(queue) if opened.reason is Reason.QUEUE_LOCKED else client.error(opened)
+        owner.consumer = opened
+        return owner
+
+    def _new_consumer(self, queue: str, tag: str, *, no_ack: bool) -> AmqpConsumer:
+        machine = self._client.machine()
+        declared = read_declaration(machine.queue_declaration(queue))
+        # A classic queue of RabbitMQ adds no header. A queue that was not declared over AMQP is like a quorum queue.
+        counts = not declared or declared.get(arguments.QUEUE_TYPE) == "quorum" or "x-delivery-limit" in declared
+        prefetch = 0 if no_ack else self._prefetch
+        return AmqpConsumer(
+            tag, machine.queue_number(queue), no_ack=no_ack, prefetch=prefetch, counts_deliveries=counts
+        )
+
+    def _shorten_timeout(self, queue: str, own_ms: int | None) -> None:
+        machine = self._client.machine()
+        declared = read_declaration(machine.queue_declaration(queue)) if machine.queue_number(queue) else {}
+        if timeout_ms := own_ms or arguments.consumer_timeout_ms(declared):
+            self._consumers.ack_timeout_s = min(self._consumers.ack_timeout_s, timeout_ms / 1000)
+
+    def _check_access(self, queue: str) -> None:
+        """Check in the local state that the client may consume from an existing queue."""
+        client, machine = self._client, self._client.machine()
+        client.check_permission(Action.GET_MESSAGES, queue)
+        client.check_permission(Action.BATCH_ACK, queue)
+        if not machine.queue_number(queue):
+            raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
+        client.check_not_foreign(queue)
+        if not machine.may_consume(queue, client.login.user):
+            raise client.error(forbidden(Action.GET_MESSAGES, queue))
+
+    def _in_exclusive_use(self, queue: str) -> AmqpError:
+        return AmqpError(ReplyCode.ACCESS_REFUSED, f"{self._client.describe('queue', queue)} in exclusive use")
+
+    async def _declare_reply_queue(self, method: methods.BasicConsume) -> str:
+        """Create the hidden queue behind direct reply-to, which any member can publish to."""
+        if not method.no_ack:
+            raise precondition_failed("reply consumer cannot acknowledge; consume with no-ack")
+        if self._content.reply_queue:
+            raise precondition_failed("reply consumer already set")
+        return await self._queues.create_reply_queue()
+
+    async def cancel(self, method: methods.BasicCancel) -> methods.BasicCancelOk:
+        if (owner := self._consumers.active.get(method.consumer_tag)) is not None:
+            if owner.consumer.queue == self._content.reply_queue:
+                self._content.reply_queue = ""
+            await self._consumers.cancel(owner)
+        return methods.BasicCancelOk(method.consumer_tag)
+
+    # --- get ---
+    async def get(self, method: methods.BasicGet) -> methods.BasicGetEmpty | None:
+        """Send one message, or return that there is none. That writes nothing to the log (Q-8)."""
+        client, queue = self._client, self._queues.resolve(method.queue)
+        await client.wire.writable.wait()
+        await client.catch_up()
+        self._check_access(queue)
+        if (rejected := client.machine().check_fetch(queue, client.login.consumer)) is not None:
+            raise client.error(rejected)
+        while client.machine().has_work(queue, b"", self._context.parts.log.now_ms()):
+            owner = self._find_poller(queue)
+            deliveries = await owner.consumer.fetch()
+            if isinstance(deliveries, Rejected):
+                raise client.error(deliveries)
+            if not deliveries:
+                break
+            owner.no_ack = method.no_ack
+            if await self._consumers.send(owner, deliveries):
+                return None
+            if owner.is_cancelled or self._consumers.is_stopped:
+                break
+        return methods.BasicGetEmpty("")
+
+    def _find_poller(self, queue: str) -> AmqpConsumer:
+        consumers = self._consumers
+        if (owner := consumers.pollers.get(queue)) is None:
+            if len(consumers.pollers) >= _POLLERS_KEPT:
+                consumers.close_idle_pollers()
+            owner = self._new_consumer(queue, "", no_ack=False)
+            on_change = partial(consumers.on_change, owner)
+            owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change)
+            consumers.add(owner)
+            self._shorten_timeout(queue, None)
+        self._context.directory.polled(self._client.new_call(), queue, 1)
+        return owner

@@ -1,0 +1,54 @@
+"""Writes the leased messages of a connection's consumers, in turns, and only as fast as the client reads."""
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from sybline.amqp.consumer import AmqpConsumer
+from sybline.amqp.context import Client
+from sybline.amqp.errors import FAILURES
+from sybline.api.in_flight import Reservation
+from sybline.api.streams.consume import DISK_S
+from sybline.errors import Overloaded
+from sybline.util.tasks import Wakeup
+
+SendSlice = Callable[[AmqpConsumer], Awaitable[None]]
+
+
+class Sender:
+    """One task for all consumers of a connection. It starts with the first delivery."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._ready: OrderedDict[AmqpConsumer, SendSlice] = OrderedDict()
+        self._wakeup: Wakeup | None = None
+
+    def offer(self, owner: AmqpConsumer, send_slice: SendSlice) -> None:
+        """Call `send_slice` once, when it is this consumer's turn and the socket has room."""
+        self._ready[owner] = send_slice
+        if self._wakeup is None:
+            self._wakeup = Wakeup()
+            self._client.spawn(self._run(self._wakeup))
+        else:
+            self._wakeup.wake()
+
+    async def _run(self, wakeup: Wakeup) -> None:
+        ready, wire = self._ready, self._client.wire
+        try:
+            while wire.is_open:
+                if not ready:
+                    await wakeup.wait()
+                elif not wire.writable.is_set():
+                    await wire.writable.wait()
+                else:
+                    owner, send_slice = ready.popitem(last=False)
+                    await send_slice(owner)
+        except FAILURES as failure:
+            self._client.fail(failure)
+
+    async def reserve(self, size: int) -> Reservation:
+        """Wait for the memory to send a large message (Z-7). Its lease is renewed meanwhile, up to the ack timeout."""
+        sending, session = self._client.context.parts.in_flight.sending, self._client.login.consumer
+        while True:
+            with suppress(Overloaded):
+                return await sending.reserve(session, size, within_s=DISK_S)

@@ -1,0 +1,164 @@
+"""The AMQP listener: it accepts connections, bounds those that have not logged in, and closes all at shutdown."""
+
+import asyncio
+import socket
+import ssl
+from collections import OrderedDict
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.amqp.channel import NO_METHOD
+from sybline.amqp.connection import AmqpConnection
+from sybline.amqp.context import AmqpContext
+from sybline.amqp.errors import AmqpError, ReplyCode
+from sybline.amqp.wire import enable_keepalive
+from sybline.telemetry.amqp_metrics import AmqpCounts
+from sybline.util.acceptor import Acceptor, listen
+
+log = structlog.get_logger(__name__)
+
+_BACKLOG: Final = 1024
+_TICK_S: Final = 0.5
+_LOGIN_S_MIN: Final = 2.0  # In a burst, new connections wait in the backlog until the oldest has had this long.
+
+
+class AmqpServer:
+    """Serves AMQP on one port."""
+
+    def __init__(
+        self, context: AmqpContext, host: str, port: int, *, capacity: int, tls: Callable[[], ssl.SSLContext] | None
+    ) -> None:
+        """`capacity` limits all connections together. `tls` returns the context for the next one."""
+        self._context = context
+        self._host = host
+        self.port = port  # The actual port after `bind`.
+        self._logins_max = min(limits.AMQP_LOGINS_MAX, max(1, capacity // 8))
+        self._capacity = capacity
+        self._tls = tls
+        self._now_s = context.parts.clock.monotonic_s
+        self._listener: socket.socket | None = None
+        self._acceptor: Acceptor | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        # The connections that are not open yet, oldest first, with their arrival and the task that attaches them.
+        self._logging_in: OrderedDict[AmqpConnection, tuple[float, asyncio.Task[None]]] = OrderedDict()
+        self._connections: set[AmqpConnection] = set()
+        self._leaderless_s = 0.0
+        self._deleted_queues = 0
+
+    def bind(self) -> None:
+        """Open the port. Clients wait in its backlog until `start`.
+
+        Raises:
+            OSError: the port cannot be used. The text names it.
+        """
+        self._listener = listen(self._host, self.port, purpose="AMQP", backlog=_BACKLOG)
+        self.port = self._listener.getsockname()[1]
+
+    def start(self) -> None:
+        """Accept connections."""
+        assert self._listener is not None
+        self._acceptor = Acceptor(self._listener, accepted=self._accept, failed=_log_failure, has_room=self._has_room)
+        self._context.parts.log.on_applied(self._on_applied, is_awaited=lambda: False)
+        self._tick()
+
+    def stop_listening(self) -> None:
+        """Close the port. This is idempotent."""
+        if self._acceptor is not None:
+            self._acceptor.close()
+        elif self._listener is not None:
+            self._listener.close()
+
+    async def drain(self, within_s: float) -> None:
+        """Confirm what is stored, and ask every client to connect to another member (C-6)."""
+        self.stop_listening()
+        if self._timer is not None:
+            self._timer.cancel()
+        ended = [each.ended for each in (*self._connections, *self._logging_in)]
+        while self._logging_in:
+            self._drop_oldest_login()
+        for connection in self._connections:
+            connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member stops; connect again"), NO_METHOD)
+        if ended:
+            await asyncio.wait(ended, timeout=within_s)
+
+    def count(self) -> AmqpCounts:
+        """Return the figures for the metrics."""
+        channels = sum([len(each.channels) for each in self._connections])
+        return AmqpCounts(len(self._connections), channels, self._context.unroutable, self._context.errors)
+
+    # --- new connections ---
+    def _has_room(self) -> bool:
+        return len(self._logging_in) < self._logins_max or self._oldest_login_s() >= _LOGIN_S_MIN
+
+    def _oldest_login_s(self) -> float:
+        return self._now_s() - next(iter(self._logging_in.values()))[0]
+
+    def _accept(self, accepted: socket.socket) -> None:
+        if len(self._logging_in) >= self._logins_max:
+            self._drop_oldest_login()
+        connection = AmqpConnection(self._context, self._admit)
+        connection.ended.add_done_callback(lambda _: self._forget(connection))
+        attaching = asyncio.create_task(self._attach(connection, accepted))
+        attaching.add_done_callback(partial(_close_if_cancelled, accepted))
+        self._logging_in[connection] = self._now_s(), attaching
+
+    async def _attach(self, connection: AmqpConnection, accepted: socket.socket) -> None:
+        """Attach a socket to its connection. With TLS, this includes the handshake."""
+        try:
+            enable_keepalive(accepted)
+            tls = None if self._tls is None else self._tls()
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: connection.wire, accepted, ssl=tls)
+        except OSError as error:  # The client has gone, or does not speak TLS.
+            log.debug("amqp_connection_not_opened", error=repr(error))
+            accepted.close()
+            connection.on_lost()
+
+    def _drop_oldest_login(self) -> None:
+        connection, (_, attaching) = self._logging_in.popitem(last=False)
+        attaching.cancel()
+        connection.wire.abort()
+        connection.on_lost()
+
+    def _admit(self, connection: AmqpConnection) -> None:
+        if len(self._connections) >= self._capacity:
+            text = f"this member has its limit of {self._capacity} connections (amqp.max_connections)"
+            raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+        self._logging_in.pop(connection, None)
+        self._connections.add(connection)
+
+    def _forget(self, connection: AmqpConnection) -> None:
+        self._logging_in.pop(connection, None)
+        self._connections.discard(connection)
+
+    # --- the cluster ---
+    def _tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
+        while self._logging_in and self._oldest_login_s() > limits.AMQP_LOGIN_S_MAX:
+            self._drop_oldest_login()
+        has_leader = self._context.parts.log.status().leader is not None
+        self._leaderless_s = 0.0 if has_leader else self._leaderless_s + _TICK_S
+        self._context.is_cut_off = self._leaderless_s >= limits.AMQP_LEADERLESS_S_MAX
+
+    def _on_applied(self) -> None:
+        """Cancel the consumers of deleted queues, before a new queue of the same name could serve them."""
+        machine = self._context.machine()
+        if machine.deleted_queues == self._deleted_queues:
+            return
+        self._deleted_queues = machine.deleted_queues
+        for (queue, number), watchers in self._context.queue_watchers.items():
+            if machine.queue_number(queue) != number:
+                for watcher in watchers:
+                    asyncio.get_running_loop().call_soon(watcher)
+
+
+def _close_if_cancelled(accepted: socket.socket, attaching: "asyncio.Task[None]") -> None:
+    if attaching.cancelled():  # It may have been cancelled before it started.
+        accepted.close()
+
+
+def _log_failure(error: OSError) -> None:
+    log.warning("amqp_accept_failed", error=str(error))

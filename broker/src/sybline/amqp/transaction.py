@@ -1,0 +1,53 @@
+"""The publishes and acks of a channel between two commits.
+
+A commit stores the messages first, and only then passes the acks on. So a failure in between can duplicate work, but
+loses none. As in RabbitMQ, it is not atomic.
+"""
+
+from sybline.amqp.consumer import Verdict
+from sybline.amqp.consuming import ChannelConsumers
+from sybline.amqp.content import Published
+from sybline.amqp.intake import Intake
+from sybline.amqp.publisher import AmqpPublisher, held_bytes
+from sybline.amqp.tags import Unsettled
+
+
+class Transaction:
+    """The open transaction of a channel. The intake bounds its messages, and the prefetch its acks."""
+
+    def __init__(self, intake: Intake, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
+        self._intake = intake
+        self._publisher = publisher
+        self._consumers = consumers
+        self._messages: list[Published] = []
+        self._verdicts: list[tuple[Verdict, list[tuple[int, Unsettled]]]] = []
+
+    def add_message(self, message: Published) -> None:
+        self._messages.append(message)
+        self._intake.add_incomplete(held_bytes(message))
+
+    def add_verdict(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
+        if taken:
+            self._verdicts.append((verdict, taken))
+
+    def _take_messages(self) -> list[Published]:
+        messages, self._messages = self._messages, []
+        self._intake.incomplete_bytes -= sum(map(held_bytes, messages))
+        return messages
+
+    async def commit_messages(self) -> None:
+        for message in self._take_messages():
+            self._publisher.add(message)
+        await self._publisher.wait_until_stored()
+
+    async def commit_verdicts(self) -> None:
+        verdicts, self._verdicts = self._verdicts, []
+        for verdict, taken in verdicts:
+            self._consumers.note(verdict, taken)
+        await self._consumers.wait_until_settled()
+
+    def roll_back(self) -> None:
+        """Drop the messages. Those that were acked or nacked count as unacked again, and are not redelivered."""
+        self._take_messages()
+        verdicts, self._verdicts = self._verdicts, []
+        self._consumers.tags.restore([each for _, taken in verdicts for each in taken])

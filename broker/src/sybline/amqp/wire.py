@@ -1,0 +1,178 @@
+"""The socket of a connection: it cuts what arrives into frames, and applies backpressure in both directions."""
+
+import asyncio
+import socket
+from collections.abc import Hashable
+from typing import Final, Protocol, cast
+
+from sybline import limits
+from sybline.addresses import join_address
+from sybline.amqp.errors import AmqpError, ReplyCode
+from sybline.amqp_codec.frames import FRAME_END, FRAME_HEAD, PROTOCOL_HEADER
+
+_WRITE_BUFFER_BYTES: Final = 128 * limits.KIB  # Deliveries wait while the client has this much unread.
+# Replies may exceed it by this much before reading stops. A blocking client reads nothing until it has written all.
+_REPLY_BYTES_MAX: Final = 256 * limits.KIB
+_HEAD_BYTES: Final = FRAME_HEAD.size
+_unpack_head = FRAME_HEAD.unpack_from
+
+
+class WireListener(Protocol):
+    """The connection that a wire serves."""
+
+    def on_protocol_header(self) -> None: ...
+
+    def on_frame(self, kind: int, channel: int, payload: bytes) -> None: ...
+
+    def on_read_end(self) -> None:
+        """Handle the end of the frames that one read has brought."""
+
+    def on_framing_error(self, error: AmqpError) -> None:
+        """Handle bytes that are no frame. Nothing more is read."""
+
+    def on_lost(self) -> None: ...
+
+
+class Wire(asyncio.Protocol):
+    """One socket."""
+
+    _transport: asyncio.Transport
+
+    def __init__(self, listener: WireListener) -> None:
+        self._listener = listener
+        self.address = ""
+        self.has_certificate = False
+        self.frame_bytes_max = limits.AMQP_LOGIN_FRAME_BYTES_MAX
+        self.is_open = False
+        self.has_read = self.has_written = False  # The heartbeat timer resets them.
+        self.lost = asyncio.Event()
+        self.writable = asyncio.Event()
+        self.writable.set()
+        self._partial = bytearray()  # The beginning of a frame.
+        self._needed = len(PROTOCOL_HEADER)  # How many bytes it takes to go on.
+        self._is_greeted = self._is_out_of_step = False
+        self._reply_bytes = 0  # Written since the client stopped reading.
+        self._pauses: set[Hashable] = set()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(_WRITE_BUFFER_BYTES)
+        self.is_open = True
+        host, port, *_ = transport.get_extra_info("peername") or ("unknown", 0)
+        self.address = join_address(host.removeprefix("::ffff:"), port)
+        self.has_certificate = bool(transport.get_extra_info("peercert"))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_open = False
+        self.lost.set()
+        self.writable.set()
+        self._listener.on_lost()
+
+    # --- reading ---
+    def data_received(self, data: bytes) -> None:
+        self.has_read = True
+        if self._is_out_of_step:
+            return
+        if self._partial or len(data) < self._needed:
+            self._partial += data
+            if len(self._partial) < self._needed:
+                return
+            data = bytes(self._partial)
+            self._partial.clear()
+        if self._is_greeted:
+            self._read_frames(data, 0)
+        elif data.startswith(PROTOCOL_HEADER):
+            self._is_greeted = True
+            self._listener.on_protocol_header()
+            self._read_frames(data, len(PROTOCOL_HEADER))
+        else:  # This is how AMQP tells a client which version to speak.
+            self._is_out_of_step = True
+            self.write(PROTOCOL_HEADER)
+            self.close()
+
+    def _read_frames(self, data: bytes, at: int) -> None:
+        on_frame, length, needed = self._listener.on_frame, len(data), _HEAD_BYTES
+        while at + _HEAD_BYTES <= length:
+            kind, channel, size = _unpack_head(data, at)
+            # Like RabbitMQ, this tolerates clients that count only the payload.
+            if size > self.frame_bytes_max:
+                self._lose_step(f"frame of {size} bytes exceeds the limit of {self.frame_bytes_max} bytes")
+                return
+            end = at + _HEAD_BYTES + size
+            if end >= length:
+                needed = end + 1 - at
+                break
+            if data[end] != FRAME_END:
+                self._lose_step("a frame does not end where its size says")
+                return
+            on_frame(kind, channel, data[end - size : end])
+            at = end + 1
+        self._needed = needed
+        if at < length:
+            self._partial += memoryview(data)[at:]
+        self._listener.on_read_end()
+
+    def _lose_step(self, why: str) -> None:
+        self._is_out_of_step = True
+        self._listener.on_read_end()
+        self._listener.on_framing_error(AmqpError(ReplyCode.FRAME_ERROR, why))
+
+    def set_paused(self, reason: Hashable, *, is_paused: bool) -> None:
+        """Stop or resume reading for one reason. The socket is read while there is none."""
+        was_paused = bool(self._pauses)
+        if is_paused:
+            self._pauses.add(reason)
+        else:
+            self._pauses.discard(reason)
+        if was_paused == bool(self._pauses) or not self.is_open:
+            return
+        if is_paused:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
+
+    @property
+    def is_held_back(self) -> bool:
+        """Return whether this member is why nothing is read, so that silence says nothing about the client."""
+        return bool(self._pauses - {self})
+
+    # --- writing ---
+    def write(self, data: bytes) -> None:
+        """Write without a bound. The caller waits for `writable`."""
+        if self.is_open and not self._transport.is_closing():
+            self.has_written = True
+            self._transport.write(data)
+
+    def reply(self, data: bytes) -> None:
+        """Write what the client's own frames have caused. If it reads none of that, it is no longer read."""
+        self.write(data)
+        if not self.writable.is_set():
+            self._reply_bytes += len(data)
+            if self._reply_bytes > _REPLY_BYTES_MAX:
+                self.set_paused(self, is_paused=True)
+
+    def pause_writing(self) -> None:
+        self.writable.clear()
+
+    def resume_writing(self) -> None:
+        self.writable.set()
+        self._reply_bytes = 0
+        self.set_paused(self, is_paused=False)
+
+    def close(self) -> None:
+        """Close the socket after everything is written."""
+        if self.is_open:
+            self._transport.close()
+
+    def abort(self) -> None:
+        """Close the socket now."""
+        if self.is_open:
+            self._transport.abort()
+
+
+def enable_keepalive(accepted: socket.socket) -> None:
+    """Have the kernel find a vanished client within two minutes, even if it has turned heartbeats off."""
+    accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 6)):
+        if hasattr(socket, name):  # macOS lacks the first.
+            accepted.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -1,0 +1,31 @@
+"""The metrics of the AMQP listener. Its messages count in the metrics of their queues."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from sybline.telemetry.exposition import Family, label_text, write_family
+
+_CONNECTIONS: Final = Family("sybline_amqp_connections", "gauge", "Open AMQP connections. Only with the AMQP listener.")
+_CHANNELS: Final = Family("sybline_amqp_channels", "gauge", "Open AMQP channels.")
+_UNROUTABLE: Final = Family(
+    "sybline_amqp_unroutable_messages_total", "counter", "AMQP messages that reached no queue: returned or dropped."
+)
+_ERRORS: Final = Family(
+    "sybline_amqp_errors_total", "counter", "AMQP channels and connections that this member closed, by reply code."
+)
+
+
+class AmqpCounts(NamedTuple):
+    """The figures of the listener."""
+
+    connections: int
+    channels: int
+    unroutable: int
+    errors: Mapping[int, int]  # By reply code.
+
+
+def write_amqp(counts: AmqpCounts) -> str:
+    """Return the metrics in the Prometheus text format."""
+    errors = [(label_text(code=str(int(code))), number) for code, number in sorted(counts.errors.items())]
+    totals = ((_CONNECTIONS, counts.connections), (_CHANNELS, counts.channels), (_UNROUTABLE, counts.unroutable))
+    return "".join([*(write_family(family, [("", value)]) for family, value in totals), write_family(_ERRORS, errors)])
