@@ -62,6 +62,8 @@ nav:
       - comparison.md
   - Clients:
       - clients.md
+      - amqp.md
+      - amqp-differences.md
       - celery.md
       - clients/go.md
       - clients/java.md
