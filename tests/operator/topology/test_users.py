@@ -39,6 +39,7 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     assert ("team" in about["labels"], about["ownerReferences"], world.secret("app")) == (False, [], values)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mode", "port"), [("Disabled", 5672), ("SelfSigned", 5671)])
 async def test_the_secret_has_an_amqp_url_while_the_cluster_serves_amqp(world: World, mode: str, port: int) -> None:
     password, cluster = "p@ss:/?#% ü", {"tenants": [{"namespace": "shop", "prefix": "shop."}], "tls": {"mode": mode}}
