@@ -26,11 +26,10 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
     """Create an exchange, or check an existing one without writing to the log."""
     name = method.exchange
     check_text(name)
-    if not (method.passive and not name):
-        check_not_default(name)
+    check_not_default(name)
     while True:  # It repeats only if another client has created the exchange in between.
         await client.catch_up()
-        found = _ROUTING_KEYS if name in ("", ROUTING_KEYS_ALIAS) else client.machine().declared_exchange(name)
+        found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.machine().declared_exchange(name)
         if found is not None or method.passive:
             _check_visible(client, name)
             if found is None:
@@ -70,12 +69,14 @@ def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> comma
 
 
 def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
-    """Compare an exchange with its declaration. One that an administrator has created may have any alternate."""
+    """Compare an exchange with its declaration. One that an administrator has created has no flags to compare."""
     wanted, traits = _build_declaration(client, method), found.traits
-    received = {"type": wanted.kind, "auto_delete": wanted.auto_delete, "internal": wanted.is_internal}
-    current = {"type": found.kind, "auto_delete": traits.auto_delete, "internal": traits.is_internal}
+    received: dict[str, object] = {"type": wanted.kind}
+    current: dict[str, object] = {"type": found.kind}
     if traits.declaration:
-        received |= {"durable": method.durable, "alternate-exchange": wanted.alternate or None}
+        received |= {"durable": method.durable, "auto_delete": method.auto_delete, "internal": method.internal}
+        received["alternate-exchange"] = wanted.alternate or None
+        current |= {"auto_delete": traits.auto_delete, "internal": traits.is_internal}
         current |= read_declaration(traits.declaration)
     elif wanted.alternate:
         received["alternate-exchange"], current["alternate-exchange"] = wanted.alternate, found.alternate or None

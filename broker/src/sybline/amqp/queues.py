@@ -138,7 +138,8 @@ class QueueMethods:
         if declaration:
             check_equivalent(subject, _compared_values(method), read_declaration(declaration))
         else:  # An administrator has created it, and its other options are like a policy in RabbitMQ.
-            specified = replace(options, limits_exclude_unacked=None).specified()
+            overflow = options.overflow if "x-overflow" in method.arguments else None
+            specified = replace(options, limits_exclude_unacked=None, overflow=overflow).specified()
             check_equivalent(subject, specified, read_options(queue).specified())
 
     # --- bindings ---
