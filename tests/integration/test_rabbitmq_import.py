@@ -17,7 +17,8 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated"),  # existing programs use it
 ]
 QUEUES = ("orders", "orders.failed", "mail", "cache.prices", "retry", "transient")
-EXCHANGES = ("events", "dead")
+EXCHANGES = ("events", "dead", "audit")
+SMALL = {"x-max-length": 5}  # A policy gives this queue its overflow.
 
 
 def run_program(url: str) -> bytes | None:
@@ -29,6 +30,7 @@ def run_program(url: str) -> bytes | None:
         channel.confirm_delivery()
         for name in QUEUES:
             channel.queue_declare(name, durable=queues[name]["durable"], arguments=queues[name]["arguments"])
+        channel.queue_declare("cache.small", durable=True, arguments=SMALL)
         for name in EXCHANGES:
             declared = {key: exchanges[name][key] for key in ("durable", "auto_delete", "internal", "arguments")}
             channel.exchange_declare(name, exchanges[name]["type"], **declared)
@@ -48,6 +50,10 @@ async def test_a_program_works_with_its_imported_user(
     await cluster.start_and_wait()
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     (tmp_path / "shop").write_text("secret")
-    command = ["definitions", "import", str(WHOLE_BROKER), "--passwords", str(tmp_path)]
+    export = json.loads(WHOLE_BROKER.read_bytes())
+    export["queues"].append({"name": "cache.small", "vhost": "/", "arguments": SMALL})
+    export["policies"][0]["definition"]["overflow"] = "reject-publish"
+    (file := tmp_path / "export.json").write_text(json.dumps(export))
+    command = ["definitions", "import", str(file), "--passwords", str(tmp_path)]
     assert await asyncio.to_thread(main, [*command, "--server", cluster[1].address, "--user", ADMIN]) == 0
     assert await asyncio.to_thread(run_program, cluster.amqp_url(1, user="shop", password="secret")) == b"one"
