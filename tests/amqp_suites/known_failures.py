@@ -11,7 +11,11 @@ class KnownFailure(NamedTuple):
 
 
 BOTH = ("sybline", "rabbitmq")
+_ONLY_RABBITMQ = "for any product but RabbitMQ it tests nothing, and leaves a connection open that goleak reports"
 KNOWN_FAILURES = (
+    KnownFailure("go", "TestIntegrationRecoverNotImplemented", _ONLY_RABBITMQ),
+    KnownFailure("go", "TestRabbitMQQueueNackMultipleRequeue", _ONLY_RABBITMQ),
+    KnownFailure("go", "TestRabbitMQQueueTTLGet", _ONLY_RABBITMQ),
     KnownFailure("aio-pika", "::test_big_message", "22 MB is over Sybline's 4 MiB and RabbitMQ's 16 MiB", BOTH),
     KnownFailure("aio-pika", "::test_leak_unclosed_channel", "asserts that the client frees its own objects", BOTH),
 )

@@ -82,8 +82,8 @@ class ContentReader:
         if payload != self._last_method:
             method = decode_method(payload)
             assert isinstance(method, BasicPublish)
-            if method.immediate:
-                raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true is not supported; set an expiration of 0")
+            if method.immediate:  # Clients compare this text with RabbitMQ's.
+                raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true")
             check_text(method.exchange, method.routing_key)
             self.target = Target(method, (method.routing_key, stored_exchange(method.exchange)))
             self._last_method = payload
