@@ -322,6 +322,7 @@ class Channel:
         self.call("queue.bind", queue=queue, exchange=exchange, routing_key=key)
 
     def count(self, queue: str) -> None:
+        """Ask for the counts once. Right after a publish, use `await_count`: RabbitMQ answers this first."""
         self.call("queue.declare", queue=queue, passive=True)
 
     def await_count(self, queue: str, ready: int) -> None:

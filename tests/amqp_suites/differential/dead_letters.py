@@ -75,7 +75,7 @@ def probe_length_limit_drops_the_oldest(p: Probe) -> None:
 def probe_length_limit_rejects_publishes(p: Probe) -> None:
     a = _with_dead_letters(p, {"x-max-length": 1, "x-overflow": "reject-publish"})
     a.publish("$q", b"1", b"without confirms")
-    a.count("$q")
+    a.await_count("$q", 1)
     a.call("confirm.select")
     a.publish("$q", b"2", mandatory=True)
     a.receive(1)
@@ -132,9 +132,14 @@ def probe_byte_limit_counts_bodies(p: Probe) -> None:
     a = p.channel()
     a.queue("$q", {"x-max-length-bytes": 10})
     a.publish("$q", b"1111", b"2222", b"33", message_id="is not counted")
-    a.count("$q")
+    a.await_count("$q", 3)
     a.publish("$q", b"4")
     a.drain("$q")
+
+
+def probe_body_over_the_byte_limit(p: Probe) -> None:
+    a = p.channel()
+    a.queue("$q", {"x-max-length-bytes": 10})
     a.publish("$q", b"5", b"over the limit alone")
     a.drain("$q")
 
@@ -255,6 +260,7 @@ def probe_purge_and_delete_make_no_dead_letters(p: Probe) -> None:
     a.publish("$q", b"1")
     a.call("queue.purge", queue="$q")
     a.publish("$q", b"2")
+    a.await_count("$q", 1)
     a.call("queue.delete", queue="$q")
     p.pause(0.5)
     a.count("$dead")

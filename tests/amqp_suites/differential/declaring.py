@@ -125,7 +125,7 @@ def probe_exchange_redeclared(p: Probe) -> None:
 
 def probe_unusual_names(p: Probe) -> None:
     a = p.channel()
-    for name in ("$größe", "$a=b c/d:e@f", "$a*#", "$" + "n" * 240):
+    for name in ("$größe", "$a=b c:e@f", "$a*#", "$" + "n" * 240):
         a.queue(name)
         a.exchange(name)
         a.bind(name, name, name)

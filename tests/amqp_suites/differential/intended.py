@@ -11,5 +11,4 @@ INTENDED: dict[str, tuple[str, str]] = {
     "name_with_comma": (REFUSED, "names in Sybline have no commas"),
     "sender_selected_routing": (REFUSED, "CC and BCC are refused, since ignoring them would lose messages"),
     "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),
-    "delivery_count_of_classic_queue": ("x-delivery-count=l:1", "every queue counts deliveries, as quorum queues do"),
 }

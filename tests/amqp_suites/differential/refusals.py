@@ -75,6 +75,12 @@ def probe_name_with_comma(p: Probe) -> None:
     p.channel().queue("$a,b")
 
 
+def probe_names_with_a_slash(p: Probe) -> None:
+    a = p.channel()
+    a.queue("$a/b")
+    a.exchange("$a/b")
+
+
 def probe_sender_selected_routing(p: Probe) -> None:
     a = p.channel()
     for header in ("CC", "BCC"):
