@@ -121,12 +121,12 @@ async def _measure_scattered(own: OwnCluster, broker: sybline.Broker, messages: 
             f"{messages / window_s:,.0f} messages are due per second.\n"
         )
         await asyncio.sleep(spare_s)
-        before_s = _cpu_s(cluster)
+        before_s, came_before = _cpu_s(cluster), came
         with contextlib.suppress(WaitTimedOut):  # The table shows what is missing.
             left_s = max(0.0, first_s + window_s - wall_clock_s()) + GRACE_S
             await wait_for(lambda: came == messages, what="all messages", deadline_s=left_s, poll_s=0.5)
         receiving.cancel()
-    each_us = (_cpu_s(cluster) - before_s) / max(1, came) * 1e6
+    each_us = (_cpu_s(cluster) - before_s) / max(1, came - came_before) * 1e6
     own.report.say(f"The members and the consumer together used {each_us:,.0f} µs of CPU time per message.\n")
     info = await broker.queue_info("later")
     return late_s, info.ready + info.leased + info.scheduled
