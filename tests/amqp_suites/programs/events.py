@@ -4,7 +4,7 @@ A program appends lines to the file `events`:
 
     sent ID         before it publishes; a message for several consumers has one ID for each
     confirmed ID    after the publisher confirm
-    consumed ID     before the ack
+    consumed ID     when a consumer has handled it
     reconnected     after its library has replaced a lost connection
     error TEXT      when it sees something wrong
     finished        after the last confirm; its consumers go on until the checker ends the process
@@ -24,7 +24,7 @@ from pathlib import Path
 
 EVENTS, KILLED, STOP = Path("events"), Path("killed"), Path("stop")
 PREFETCH = 5
-PUBLISH_INTERVAL_S, SLOW_HANDLER_S = 0.005, 0.1
+PUBLISH_INTERVAL_S, SLOW_HANDLER_S = 0.005, 0.25
 
 
 def record(kind: str, value: object = "") -> None:

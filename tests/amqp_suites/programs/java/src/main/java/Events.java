@@ -27,8 +27,7 @@ final class Events {
     return !Files.exists(Path.of("stop"));
   }
 
-  static void consume(String id) {
+  static void work() {
     if (!Files.exists(Path.of("killed"))) LockSupport.parkNanos(100_000_000);
-    record("consumed", id);
   }
 }

@@ -65,9 +65,11 @@ public class JavaClient implements RecoveryListener {
     channel.basicConsume(
         Events.NAME,
         (tag, delivery) -> {
-          Events.consume(new String(delivery.getBody(), UTF_8));
+          Events.work();
           try {
             channel.basicAck(delivery.getEnvelope().getDeliveryTag(), false);
+            // Only now, so that what was prefetched from a killed member counts when it has been redelivered.
+            Events.record("consumed", new String(delivery.getBody(), UTF_8));
           } catch (IOException | AlreadyClosedException error) {
             System.out.println("not acked, so it will be redelivered: " + error);
           }

@@ -19,7 +19,8 @@ import org.springframework.amqp.rabbit.listener.adapter.MessageListenerAdapter;
 public class Spring {
   public static class Handlers {
     public void consume(String id) {
-      Events.consume(id);
+      Events.work();
+      Events.record("consumed", id);
     }
 
     public String reply(String id) {
