@@ -81,15 +81,23 @@ def authorise_publish(state: State, caller: Caller, action: Action, exchange: st
 
     Publishing to a queue by its name needs the permission on one of its routing keys, so it gets around no deny (R-9).
     """
-    entity = destination_entity(exchange, key)
-    if exchange == BY_QUEUE_NAME:
-        queue = state.queues.get(key)
-        if queue is not None and queue.keys and key not in queue.keys and authenticate(state, caller) is None:
-            is_permitted = any(permits(state, caller.user, action, each) for each in queue.keys)
-            return None if is_permitted else forbidden(action, key)
-    elif (found := state.exchanges.named.get(exchange)) is not None and found.traits.is_internal:
-        return authorise(state, caller, action, (entity,)) or Rejected(Reason.EXCHANGE_INTERNAL, exchange)
-    return authorise(state, caller, action, (entity,))
+    if exchange == BY_QUEUE_NAME and (queue := state.queues.get(key)) is not None:
+        return _authorise_by_name(state, caller, action, queue)
+    rejected = authorise(state, caller, action, (destination_entity(exchange, key),))
+    if rejected is None and (found := state.exchanges.named.get(exchange)) is not None and found.traits.is_internal:
+        return Rejected(Reason.EXCHANGE_INTERNAL, exchange)
+    return rejected
+
+
+def _authorise_by_name(state: State, caller: Caller, action: Action, queue: Queue) -> Rejected | None:
+    """A dead-letter queue without keys is guarded like its owner, to which a redrive would move the message."""
+    guard = queue if queue.keys or queue.owner is None else queue.owner
+    if queue.name in guard.keys or not guard.keys:
+        rejected = authorise(state, caller, action, (queue.name,))
+    elif (rejected := authenticate(state, caller)) is None:
+        is_permitted = any(permits(state, caller.user, action, each) for each in guard.keys)
+        rejected = None if is_permitted else forbidden(action, queue.name)
+    return rejected or (None if may_produce(state, guard, caller.user) else forbidden(action, queue.name))
 
 
 def forbidden(action: Action, subject: str) -> Rejected:

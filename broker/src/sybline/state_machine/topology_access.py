@@ -71,10 +71,12 @@ def _dead_letter_target(policy: QueuePolicy) -> tuple[str, str]:
 
 def authorise_target(state: State, user: str, exchange: str, routing_key: str = "") -> Rejected | None:
     """Return a rejection unless the user may have messages forwarded there. Without a key, they keep their own."""
-    if exchange != BY_QUEUE_NAME and permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
-        return None
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
         routing_key = ""
+        if _covers(state, user, Action.CREATE_QUEUE, ""):
+            return None
+    elif permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
+        return None
     entity = destination_entity(exchange, routing_key)
     for action in KEY_ACTIONS:
         if permits(state, user, action, entity) if routing_key else _covers(state, user, action, entity):

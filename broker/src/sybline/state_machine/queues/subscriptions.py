@@ -38,12 +38,12 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
         return Done(changed=False)
     subscribers = queue.subscribers or Subscribers(caller.user)
     subscription = Subscriber(caller.user, command.name, command.consumer, is_sole=command.is_sole)
-    if subscription.identity not in subscribers.line:
-        wants_all = command.is_sole or subscribers.has_sole or _has_one_subscription(queue)
-        if is_locked_for(queue, caller) or (wants_all and subscribers.line):
-            return Rejected(Reason.QUEUE_LOCKED, queue.name)
-        if len(subscribers.line) >= limits.CONSUMERS_PER_QUEUE_MAX:
-            return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
+    others = len(subscribers.line) - (subscription.identity in subscribers.line)
+    allows_one = command.is_sole or subscribers.has_sole or _has_one_subscription(queue)
+    if is_locked_for(queue, caller) or (allows_one and others):
+        return Rejected(Reason.QUEUE_LOCKED, queue.name)
+    if others >= limits.CONSUMERS_PER_QUEUE_MAX:
+        return Rejected(Reason.LIMIT, "consumers of a queue", (limits.CONSUMERS_PER_QUEUE_MAX,))
 
     def change() -> AnyReply:
         queue.changes()
