@@ -11,7 +11,7 @@ from playwright.async_api import Page, Route, expect
 
 import sybline
 from sybline.cli.main import build_parser
-from sybline.state_machine.commands import DeclareQueue
+from sybline.state_machine.commands import Caller, Checkout, ConnectionInfo, DeclareExchange, DeclareQueue, OpenSession
 from tests.support.api_server import CLUSTER_ID, Api, serving_api
 from tests.support.browsers import chromium, open_page, watch_for_faults
 from tests.support.client import Client
@@ -219,6 +219,29 @@ async def test_a_consumer_that_hangs_is_told_from_a_busy_one(page: Page, api: Ap
         await page.get_by_role("row", name="hangs").get_by_role("button", name="End").click()
         await fill(page, "End session", "1 session ended.")
         await expect(page.get_by_role("row", name="hangs")).to_have_count(0)
+
+
+async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: Api, client: Client) -> None:
+    await client.create_queue("orders")
+    await client.publish_batch([("orders", b"x")] * 2)
+    login, holder = Caller(ADMIN, b"login...process1"), Caller(ADMIN, b"holder..process1")
+    info, credential = ConnectionInfo("amqp", "192.0.2.1:50412", HOSTILE, 1), api.log.machine.credential(ADMIN)
+    assert credential is not None
+    api.log.apply(OpenSession(ADMIN, credential.epoch, login.consumer, login.consumer, 10**9, connection=info))
+    api.log.apply(Checkout(holder, "orders", 2, 1_000, 10**6, login=login.consumer))
+    api.log.apply(DeclareExchange(api.admin, "events", "topic", auto_delete=True, is_internal=True))
+    await log_in(page)
+    await page.get_by_role("link", name="Exchanges").click()
+    await expect(page.get_by_role("row", name="events")).to_contain_text("topic, auto-delete, internal")
+    await page.goto("/queues?name=orders")
+    await expect(page.locator(".consumers tbody tr")).to_contain_text("AMQP")
+    await page.get_by_role("link", name="Consumers").click()
+    row = page.get_by_role("row", name=info.address)
+    await expect(row.get_by_role("cell")).to_have_text([ADMIN, HOSTILE, info.address, "m1", "2 of orders", "Close"])
+    await row.get_by_role("button", name="Close").click()
+    await fill(page, "Close connection", "The connection closes within two seconds.")
+    assert not api.log.machine.has_session(login)
+    await expect(page.get_by_role("heading", name="AMQP connections")).to_be_hidden()
 
 
 async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: Page, api: Api) -> None:

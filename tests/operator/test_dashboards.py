@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from charts import dashboards
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueCounters
+from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.telemetry.metrics import Metrics
 from tests.broker.telemetry.test_metrics import Machine, Member, queue
 from tests.operator.process.test_probes import told
@@ -43,6 +44,7 @@ def member_page() -> str:
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])
     metrics.watch_session_store(lambda: True)
+    metrics.watch_amqp(lambda: AmqpCounts(connections=1, channels=1, unroutable=1, errors={404: 1}))
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
     return metrics.render().decode()
 

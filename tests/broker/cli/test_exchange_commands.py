@@ -55,7 +55,8 @@ async def test_an_exchange_is_managed_by_commands(api: Api, typed: Typed) -> Non
     await typed("exchanges update events --no-alternate")
     await typed("exchanges unbind events a.# --queue q")
     listed = json.loads((await typed("exchanges list --output json"))[1])["exchanges"]
-    assert listed == [{"name": "events", "kind": "topic", "alternate": "", "bindings": 1}]
+    flags = {"auto_delete": False, "internal": False}
+    assert listed == [{"name": "events", "kind": "topic", "alternate": "", "bindings": 1, **flags}]
     assert (await typed("exchanges delete events"))[0] == 2, "it asks first"
     await typed("exchanges delete events --yes")
     assert await typed("exchanges list") == (0, "no exchanges")

@@ -2,12 +2,13 @@
 
 A listing merges three sources: this member's consumers, those that members have reported to the leader
 (`consumer_reports.py`), and the leases in the replicated state. A consumer with unacked messages is therefore listed
-even if its member does not report it, but then without its address and prefetch.
+even if its member does not report it, but then without its prefetch, and with an address only if it belongs
+to a connection.
 """
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -23,6 +24,7 @@ from sybline.delivery.consumer_reports import (
     report_notes,
 )
 from sybline.errors import SyblineError
+from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.v1 import queues_pb2 as pb
@@ -99,7 +101,10 @@ class ConsumerDirectory:
     def _describe(self, call: Call, key: _Key, *, is_stream: bool, prefetch: int) -> ConsumerInfo:
         address = unquote(call.context.peer().partition(":")[2])  # gRPC writes "ipv6:%5B::1%5D:50412".
         member = self._log.status().member
-        return ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
+        info = ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
+        if (connection := self._machine().connection_of(call.caller.consumer)) is not None:
+            info.protocol = connection.info.protocol
+        return info
 
     def _local(self) -> dict[_Key, ConsumerInfo]:
         """Return the consumers of this member. A poller that hangs no longer fetches, and must still be listed."""
@@ -174,7 +179,7 @@ class ConsumerDirectory:
         known.update((each.consumer, each) for each in (*self._local().values(), *self._closed) if each.queue == queue)
 
         machine, now_ms = self._machine(), self._log.now_ms()
-        members = {each.id: each.name for each in self._log.membership().configuration.members}
+        members = member_names(self._log)
         # A poller disappears when it logs out. A stream has no session before its first message.
         listed = {
             consumer: _show(each, members.get(each.member) or str(each.member))
@@ -182,13 +187,34 @@ class ConsumerDirectory:
             if (not each.is_closed if each.is_stream else machine.has_session(Caller(each.user, consumer)))
         }
         for held in machine.unacked(queue):
-            shown = listed.setdefault(held.consumer, pb.Consumer(session=held.consumer.hex(), username=held.user))
+            if held.consumer not in listed:
+                listed[held.consumer] = self._show_holder(Caller(held.user, held.consumer), listed, members)
+            shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
         if not machine.permits(call.caller.user, Action.LIST_ACCOUNTS):
             for shown in listed.values():
                 if shown.username != call.caller.user:
                     shown.username = shown.address = ""
         return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
+
+    def _show_holder(self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]) -> pb.Consumer:
+        """Describe a consumer that only its leases reveal.
+
+        A connection polls under its own session and leases under another, which then replaces it in `listed`.
+        """
+        shown = pb.Consumer()
+        if (connection := self._machine().connection_of(holder.consumer)) is not None:
+            info = connection.info
+            shown = listed.pop(connection.session, shown)
+            shown.protocol, shown.address = info.protocol, info.address
+            shown.member = members.get(info.member) or str(info.member)
+        shown.session, shown.username = holder.consumer.hex(), holder.user
+        return shown
+
+
+def member_names(log: ReplicatedLog) -> dict[int, str]:
+    """Return the names of the members, by id."""
+    return {each.id: each.name for each in log.membership().configuration.members}
 
 
 def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
@@ -199,4 +225,5 @@ def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
         member=member,
         kind=pb.CONSUMER_KIND_STREAM if info.is_stream else pb.CONSUMER_KIND_POLLING,
         prefetch=info.prefetch,
+        protocol=info.protocol,
     )

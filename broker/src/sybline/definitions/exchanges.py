@@ -88,7 +88,8 @@ def check_destinations(current: Definitions, wanted: Definitions) -> None:
                 is_named = queue in wanted.queues or wanted.find_owner(queue) is not None
                 is_kept = is_named or "queues" not in wanted.sections or ("queues", queue) in current.managers
             else:
-                is_kept = binding.destination_exchange in wanted.exchanges
+                destination = binding.destination_exchange
+                is_kept = destination in wanted.exchanges or ("exchanges", destination) in current.managers
             if not is_kept:
                 raise InvalidDefinitions(
                     f"{binding.describe('bind', 'to')}: the file does not name the destination, so it would be deleted"

@@ -84,18 +84,25 @@ class Definitions:
 
     def without(self, managers: Mapping[tuple[str, str], str]) -> "Definitions":
         """Return these definitions without the objects that controllers manage."""
-        queues, roles, users = (
+        queues, exchanges, roles, users = (
             {name: each for name, each in getattr(self, section).items() if (section, name) not in managers}
-            for section in ("queues", "roles", "users")
+            for section in ("queues", "exchanges", "roles", "users")
         )
-        return replace(self, queues=queues, roles=roles, users=users)
+        return replace(self, queues=queues, exchanges=exchanges, roles=roles, users=users)
 
     def with_exchanges(
         self, exchanges: Iterable[exchanges_pb2.Exchange], bindings: Iterable[exchanges_pb2.Binding]
     ) -> "Definitions":
-        """Return these definitions with exchanges. A binding is left out if one of its ends is not among them."""
+        """Return these definitions with the exchanges that are not auto-delete.
+
+        A binding is left out if one of its ends is not among them.
+        """
         defined: dict[str, Definition] = {}
+        managers = dict(self.managers)
         for each in exchanges:
+            if each.auto_delete:
+                managers["exchanges", each.name] = "the program that declared it"
+                continue
             alternate = {"alternate": each.alternate} if each.alternate else {}
             defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, "bindings": []}
         for binding in bindings:
@@ -106,7 +113,7 @@ class Definitions:
             }
             if binding.exchange in defined and (binding.queue in self.queues or fields["exchange"] in defined):
                 defined[binding.exchange]["bindings"].append({key: value for key, value in fields.items() if value})
-        return replace(self, exchanges=defined)
+        return replace(self, exchanges=defined, managers=managers)
 
     def find_owner(self, queue: str) -> str | None:
         """Return the queue whose dead-letter queue has this name, if there is one."""

@@ -33,6 +33,7 @@ class ConsumerInfo(Struct, array_like=True):
     is_stream: bool
     prefetch: int
     is_closed: bool = False
+    protocol: str = ""  # That of its connection, if it has one (S-13).
 
 
 _consumers: Final = msgpack.Decoder(list[ConsumerInfo])

@@ -17,6 +17,8 @@ class ListedExchange(Struct, frozen=True):
     kind: ExchangeKind
     alternate: str
     bindings: int  # The number of bindings whose source it is.
+    auto_delete: bool = False
+    is_internal: bool = False
 
 
 class DeclaredExchange(Struct, frozen=True):
@@ -34,7 +36,10 @@ class ExchangeReads:
     def exchange(self, name: str) -> ListedExchange | None:
         """Return an exchange, or None if it is unknown."""
         found = self._state.exchanges.named.get(name)
-        return None if found is None else ListedExchange(found.name, found.kind, found.alternate, found.bindings)
+        if found is None:
+            return None
+        traits = found.traits
+        return ListedExchange(name, found.kind, found.alternate, found.bindings, traits.auto_delete, traits.is_internal)
 
     def declared_exchange(self, name: str) -> DeclaredExchange | None:
         """Return an exchange with all that it was declared with, or None if it is neither stored nor predeclared."""

@@ -1,5 +1,6 @@
 """The read-only queries of subscriptions, connections and exclusive queues, beside those in `read`."""
 
+from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues import subscriptions
 from sybline.state_machine.replies import Rejected
@@ -37,6 +38,10 @@ class SubscriptionReads:
     def connections_of_process(self, process: bytes) -> list[Caller]:
         """Return the sessions of the connections of a member process (S-13)."""
         return [Caller(each.user, each.consumer) for each in self._state.sessions.connections_of(process)]
+
+    def connection_of(self, consumer: bytes) -> listing.ListedConnection | None:
+        """Return the open connection that has this session for itself or for one of its consumers."""
+        return listing.connection_of(self._state, consumer)
 
     def is_foreign_queue(self, queue: str, connection: Caller) -> bool:
         """Return whether a queue is exclusive, and belongs to anyone but this connection (F-11)."""

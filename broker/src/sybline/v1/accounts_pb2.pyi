@@ -257,18 +257,34 @@ class DeleteRoleResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Session(_message.Message):
-    __slots__ = ("id", "username", "ends_in_ms", "used_ms_ago", "held")
+    __slots__ = ("id", "username", "ends_in_ms", "used_ms_ago", "held", "connection")
     ID_FIELD_NUMBER: _ClassVar[int]
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ENDS_IN_MS_FIELD_NUMBER: _ClassVar[int]
     USED_MS_AGO_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
+    CONNECTION_FIELD_NUMBER: _ClassVar[int]
     id: str
     username: str
     ends_in_ms: int
     used_ms_ago: int
     held: _containers.RepeatedCompositeFieldContainer[HeldMessages]
-    def __init__(self, id: _Optional[str] = ..., username: _Optional[str] = ..., ends_in_ms: _Optional[int] = ..., used_ms_ago: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldMessages, _Mapping]]] = ...) -> None: ...
+    connection: Connection
+    def __init__(self, id: _Optional[str] = ..., username: _Optional[str] = ..., ends_in_ms: _Optional[int] = ..., used_ms_ago: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldMessages, _Mapping]]] = ..., connection: _Optional[_Union[Connection, _Mapping]] = ...) -> None: ...
+
+class Connection(_message.Message):
+    __slots__ = ("session", "protocol", "address", "client_name", "member")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    protocol: str
+    address: str
+    client_name: str
+    member: str
+    def __init__(self, session: _Optional[str] = ..., protocol: _Optional[str] = ..., address: _Optional[str] = ..., client_name: _Optional[str] = ..., member: _Optional[str] = ...) -> None: ...
 
 class HeldMessages(_message.Message):
     __slots__ = ("queue", "messages", "held_ms")

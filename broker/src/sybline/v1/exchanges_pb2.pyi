@@ -19,16 +19,20 @@ EXCHANGE_KIND_FANOUT: ExchangeKind
 EXCHANGE_KIND_TOPIC: ExchangeKind
 
 class Exchange(_message.Message):
-    __slots__ = ("name", "kind", "alternate", "bindings")
+    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
     BINDINGS_FIELD_NUMBER: _ClassVar[int]
+    AUTO_DELETE_FIELD_NUMBER: _ClassVar[int]
+    INTERNAL_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
     bindings: int
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ...) -> None: ...
+    auto_delete: bool
+    internal: bool
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ...) -> None: ...
 
 class Binding(_message.Message):
     __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")

@@ -62,7 +62,7 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms")
+    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms", "protocol")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -71,6 +71,7 @@ class Consumer(_message.Message):
     PREFETCH_FIELD_NUMBER: _ClassVar[int]
     UNACKED_FIELD_NUMBER: _ClassVar[int]
     OLDEST_UNACKED_MS_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     session: str
     username: str
     address: str
@@ -79,7 +80,8 @@ class Consumer(_message.Message):
     prefetch: int
     unacked: int
     oldest_unacked_ms: int
-    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ...) -> None: ...
+    protocol: str
+    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., protocol: _Optional[str] = ...) -> None: ...
 
 class QueueLimits(_message.Message):
     __slots__ = ("messages", "bytes", "deliveries")

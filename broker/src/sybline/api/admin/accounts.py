@@ -1,12 +1,13 @@
 """The methods of sybline.v1.Accounts. Those that the legacy API also has delegate to `api/accounts.py`."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.paging import paginate_names
 from sybline.api.audit import audit_password_hashes
 from sybline.api.call import Call
+from sybline.api.consumers import member_names
 from sybline.api.context import ApiContext
 from sybline.api.convert import read_session_id
 from sybline.api.error_mapping import rejection_error, unknown_user_named
@@ -15,7 +16,7 @@ from sybline.api.gate import Gate, require_token
 from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
-from sybline.state_machine.accounts.listing import ListedSession, ListedUser
+from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT, has_names
 from sybline.state_machine.actions import Action
@@ -197,11 +198,12 @@ class AccountAdministration:
 
     # --- sessions ---
     async def list_sessions(self, call: Call, request: pb.ListSessionsRequest) -> bytes:
-        """Return a page of the sessions, sorted by user."""
+        """Return a page of the sessions, sorted by user. The consumers of a connection follow it."""
         await self._admit_about(call, request.username, Action.LIST_ACCOUNTS)
         found = {_session_key(each): each for each in self._machine().sessions(request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
-        shown = (self._show_session(found[key]) for key in page)
+        members = member_names(self._log)
+        shown = (self._show_session(found[key], members) for key in page)
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
@@ -219,17 +221,18 @@ class AccountAdministration:
         assert isinstance(reply, Moved)
         return pb.EndSessionsResponse(ended=reply.count).SerializeToString()
 
-    def _show_session(self, session: ListedSession) -> pb.Session:
-        now_ms = self._log.now_ms()
+    def _show_session(self, session: ListedSession, members: Mapping[int, str]) -> pb.Session:
+        now_ms, connection = self._log.now_ms(), session.connection
         return pb.Session(
             id=session.consumer.hex(),
             username=session.user,
-            ends_in_ms=self._left_ms(session.live_until_ms),
+            ends_in_ms=self._left_ms(session.live_until_ms) if connection is None else 0,
             used_ms_ago=max(0, now_ms - session.used_ms),
             held=(
                 pb.HeldMessages(queue=each.queue, messages=each.messages, held_ms=max(0, now_ms - each.since_ms))
                 for each in session.held
             ),
+            connection=None if connection is None else _show_connection(connection, members),
         )
 
     # --- helpers ---
@@ -262,5 +265,17 @@ def _show_right(permission: Permission) -> pb.Right:
     return pb.Right(action=permission.action, allow=permission.allow, deny=permission.deny)
 
 
+def _show_connection(connection: ListedConnection, members: Mapping[int, str]) -> pb.Connection:
+    info = connection.info
+    return pb.Connection(
+        session=connection.session.hex(),
+        protocol=info.protocol,
+        address=info.address,
+        client_name=info.client,
+        member=members.get(info.member) or str(info.member),
+    )
+
+
 def _session_key(session: ListedSession) -> str:
-    return f"{session.user} {session.consumer.hex()}"
+    first = session.consumer if session.connection is None else session.connection.session
+    return f"{session.user} {first.hex()}{'' if first == session.consumer else session.consumer.hex()}"

@@ -89,7 +89,12 @@ class ExchangeAdministration:
         if found is None:
             raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
         return pb.Exchange(
-            name=name, kind=kind_to_proto(found.kind), alternate=found.alternate, bindings=found.bindings
+            name=name,
+            kind=kind_to_proto(found.kind),
+            alternate=found.alternate,
+            bindings=found.bindings,
+            auto_delete=found.auto_delete,
+            internal=found.is_internal,
         )
 
     # --- changes ---

@@ -188,18 +188,30 @@ async def delete_role(client: MemberClient, arguments: Namespace) -> CommandResu
 
 # --- sessions ---
 async def list_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Return sessions with the messages that each has leased."""
+    """Return sessions with the messages that each has leased, and with the column CONNECTION if any has one."""
     request = pb.ListSessionsRequest(username=arguments.name)
     found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
-    rows = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
+    rows: list[tuple[str, ...]] = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
     for each in found.sessions:
         held = (
             ", ".join(f"{one.messages:,} of {one.queue} for {format_duration(one.held_ms)}" for one in each.held) or "-"
         )
-        rows.append(
-            (each.username, each.id, f"{format_duration(each.used_ms_ago)} ago", format_duration(each.ends_in_ms), held)
-        )
+        expiry = "-" if each.HasField("connection") else format_duration(each.ends_in_ms)
+        rows.append((each.username, each.id, f"{format_duration(each.used_ms_ago)} ago", expiry, held))
+    if any(each.HasField("connection") for each in found.sessions):
+        column = ("CONNECTION", *map(_describe_connection, found.sessions))
+        rows = [(*row, cell) for row, cell in zip(rows, column, strict=True)]
     return CommandResult(found, "\n".join(format_table(rows)) if found.sessions else "no sessions")
+
+
+def _describe_connection(session: pb.Session) -> str:
+    if not session.HasField("connection"):
+        return "-"
+    connection = session.connection
+    source = f"{connection.protocol.upper()} {connection.address}"
+    if connection.session != session.id:
+        return f"consumer of {source}"
+    return f"{source} at {connection.member}" + (f" ({connection.client_name})" if connection.client_name else "")
 
 
 async def end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:

@@ -38,8 +38,16 @@ async def list_exchanges(client: MemberClient, arguments: Namespace) -> CommandR
 
 
 def _describe_exchanges(exchanges: Sequence[pb.Exchange]) -> str:
-    rows = [(each.name, kind_from_proto(each.kind), f"{each.bindings:,}", each.alternate or "-") for each in exchanges]
-    return "\n".join(format_table([("EXCHANGE", "KIND", "BINDINGS", "ALTERNATE"), *rows])) if rows else "no exchanges"
+    rows: list[tuple[str, ...]] = [("EXCHANGE", "KIND", "BINDINGS", "ALTERNATE")]
+    rows += [(each.name, kind_from_proto(each.kind), f"{each.bindings:,}", each.alternate or "-") for each in exchanges]
+    if any(flags := [_describe_flags(each) for each in exchanges]):
+        rows = [(*row, cell or "-") for row, cell in zip(rows, ("FLAGS", *flags), strict=True)]
+    return "\n".join(format_table(rows)) if exchanges else "no exchanges"
+
+
+def _describe_flags(exchange: pb.Exchange) -> str:
+    flags = {"auto-delete": exchange.auto_delete, "internal": exchange.internal}
+    return ", ".join(name for name, is_set in flags.items() if is_set)
 
 
 async def show(client: MemberClient, arguments: Namespace) -> CommandResult:

@@ -27,7 +27,7 @@ def consumer_lines(queue: pb.Queue) -> list[str]:
             each.username or "-",
             each.address or "-",
             each.member or "-",
-            _KINDS.get(each.kind, "-"),
+            f"{each.protocol.upper()} {_KINDS.get(each.kind, '')}".strip() or "-",
             f"{each.prefetch:,}" if each.kind else "-",
             f"{each.unacked:,}",
             format_duration(each.oldest_unacked_ms) if each.unacked else "-",

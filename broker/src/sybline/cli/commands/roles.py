@@ -18,8 +18,8 @@ names that begin with a.
 """
 _SESSION_EXAMPLES: Final = """\
 examples:
-  sybline sessions list shop          list the user's sessions and their unacked messages
-  sybline sessions end shop           end them all and requeue their messages
+  sybline sessions list shop          list the user's sessions, AMQP connections and unacked messages
+  sybline sessions end shop           end them all, close the connections and requeue the messages
 """
 
 

@@ -10,6 +10,9 @@ const BINDINGS_SHOWN = 1000; // One page of the members' list.
 
 const kindOf = (exchange) => exchange.kind.replace("EXCHANGE_KIND_", "").toLowerCase();
 
+const describeKind = (exchange) =>
+  [kindOf(exchange), exchange.auto_delete && "auto-delete", exchange.internal && "internal"].filter(Boolean).join(", ");
+
 const bindingCommand = (verb, { exchange, routing_key, queue, destination_exchange }) =>
   command(`exchanges ${verb}`, exchange, routing_key, ["--queue", queue], ["--to-exchange", destination_exchange]);
 
@@ -113,7 +116,7 @@ const exchangeRow = (exchange) =>
   h(
     "tr",
     h("td.name", h("a", { href: `exchanges?name=${encodeURIComponent(exchange.name)}` }, exchange.name)),
-    h("td", kindOf(exchange)),
+    h("td", describeKind(exchange)),
     h("td.n", count(exchange.bindings)),
     h("td.wide", exchange.alternate || "–"),
     h(

@@ -5,13 +5,13 @@ const COLUMNS = { User: "", Address: "", Member: "wide", Kind: "wider", Prefetch
 const KINDS = { CONSUMER_KIND_STREAM: "stream", CONSUMER_KIND_POLLING: "polling" };
 const ROWS_MAX = 100;
 
-function drawRow({ username, address, member, kind, prefetch, unacked, oldest_unacked_ms: ms, session }) {
+function drawRow({ username, address, member, kind, protocol, prefetch, unacked, oldest_unacked_ms: ms, session }) {
   return h(
     "tr",
     h("td", { title: `Session ${session}` }, username || "–"),
     h("td", address || "–"),
     h("td.wide", member || "–"),
-    h("td.wider", KINDS[kind] ?? "–"),
+    h("td.wider", [protocol?.toUpperCase(), KINDS[kind]].filter(Boolean).join(" ") || "–"),
     h("td.n", kind in KINDS ? count(prefetch) : "–"),
     h("td.n", count(Number(unacked))),
     h("td.n.wide", age(Number(ms) / 1000)),

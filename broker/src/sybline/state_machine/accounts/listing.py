@@ -33,6 +33,13 @@ class Held(Struct, frozen=True):
     since_ms: int  # The log time at which the first of them, in queue order, was leased.
 
 
+class ListedConnection(Struct, frozen=True):
+    """A connection and its own session."""
+
+    session: bytes
+    info: ConnectionInfo
+
+
 class ListedSession(Struct, frozen=True):
     """One login, and all that resumed it."""
 
@@ -41,7 +48,7 @@ class ListedSession(Struct, frozen=True):
     live_until_ms: int  # The log time at which the last token expires.
     used_ms: int  # The log time of its last command, to the second, or 0 if unknown.
     held: tuple[Held, ...]  # sorted by queue
-    connection: ConnectionInfo | None = None
+    connection: ListedConnection | None = None  # The connection that it is, or of which it is a consumer.
 
 
 class Denial(Struct, frozen=True):
@@ -77,8 +84,18 @@ def sessions(state: State, user: str) -> Iterator[ListedSession]:
                 session.live_until_ms,
                 session.used_ms,
                 tuple(each for each in held if each is not None),
-                session.connection,
+                connection_of(state, session.consumer),
             )
+
+
+def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
+    """Return the open connection that has this session for itself or for one of its consumers (S-13)."""
+    session = state.sessions.get(consumer)
+    if session is not None and session.parent:
+        session = state.sessions.get(session.parent)
+    if session is None or session.connection is None:
+        return None
+    return ListedConnection(session.consumer, session.connection)
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:

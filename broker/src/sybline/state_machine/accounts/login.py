@@ -8,7 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from collections.abc import Iterable
 from heapq import nsmallest
-from itertools import chain, islice
+from itertools import chain
 from typing import Final
 
 from sybline import limits
@@ -88,7 +88,9 @@ def _decide_first_checkout(state: State, command: Checkout) -> Decision:
     def change() -> AnyReply:
         end(state, evicted)
         record_use(state, login)
-        session = sessions.open(caller.user, caller.consumer)
+        parent = sessions.get(login.consumer)
+        has_connection = parent is not None and parent.connection is not None
+        session = sessions.open(caller.user, caller.consumer, parent=login.consumer if has_connection else b"")
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
         sessions.accept(session, caller.consumer, state.now_ms + limits.STREAM_SESSION_MS, state.now_ms)
         return decided()
@@ -273,9 +275,18 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
 
 
 def end_lapsed_connections(state: State) -> None:
-    """End some connections of the member processes that have not renewed theirs (S-13)."""
+    """End some connections of the member processes that have not renewed theirs (S-13).
+
+    Each exclusive queue counts against the budget, but those of one connection always go together.
+    """
     lapsed = (state.sessions.connections_of(process) for process in subscriptions.lapsed_processes(state))
-    end(state, list(islice(chain.from_iterable(lapsed), subscriptions.ENDED_PER_TICK_MAX)))
+    ended, left = [], subscriptions.ENDED_PER_TICK_MAX
+    for session in chain.from_iterable(lapsed):
+        if left <= 0:
+            break
+        ended.append(session)
+        left -= max(1, len(state.connection_queues.get(session.consumer, ())))
+    end(state, ended)
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:

@@ -36,16 +36,18 @@ class SessionsPage(Stored, frozen=True):
     token_ends: list[int]
     uses: bytes = b""  # When each session was last used. It is empty if unknown.
     connections: tuple[tuple[bytes, ConnectionInfo], ...] = ()  # By consumer.
-    fields_since: ClassVar = {"uses": 2, "connections": 3}
+    parents: tuple[tuple[bytes, bytes], ...] = ()  # By consumer.
+    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3}
 
 
 class Session:
     """One login and all logins that resumed it."""
 
-    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "tokens", "used_ms", "user")
+    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "parent", "tokens", "used_ms", "user")
 
-    def __init__(self, user: str, consumer: bytes, connection: ConnectionInfo | None = None) -> None:
+    def __init__(self, user: str, consumer: bytes, connection: ConnectionInfo | None, parent: bytes) -> None:
         self.user = user
+        self.parent = parent  # For a consumer of a connection, the session of that connection. Only listings read it.
         self.connection = connection  # If it is set, the session lasts as long as its member process renews it (S-13).
         self.consumer = consumer
         self.tokens: dict[bytes, int] = {}  # Maps a token's SHA-256 to its expiry in log time, oldest first.
@@ -108,9 +110,11 @@ class Sessions:
         return self._connected.get(process, {}).values()
 
     # --- mutations ---
-    def open(self, user: str, consumer: bytes, connection: ConnectionInfo | None = None) -> Session:
+    def open(
+        self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b""
+    ) -> Session:
         """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
-        session = Session(user, consumer, connection)
+        session = Session(user, consumer, connection, parent)
         self._by_consumer.put(consumer, session)
         self._index(session)
         return session
@@ -225,6 +229,8 @@ class Sessions:
         assert len(self) <= limits.SESSIONS_MAX
         assert sum(map(len, self._by_user.values())) == len(self)
         assert sum(len(session.tokens) for session in self) == len(self._by_token)
+        connected = {consumer for of_process in self._connected.values() for consumer in of_process}
+        assert connected == {session.consumer for session in self if session.connection is not None}
         dues = set(self._dues)
         for consumer, session in self._by_consumer.items():
             assert consumer, "no session has an empty consumer id (N-7)"
@@ -249,7 +255,8 @@ _decoder = msgpack.Decoder(SessionsPage)
 def _encode(rows: dict[bytes, Session]) -> bytes:
     uses = array(KEYS, (session.used_ms for session in rows.values()))
     connections = tuple((key, session.connection) for key, session in rows.items() if session.connection is not None)
-    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections)
+    parents = tuple((key, session.parent) for key, session in rows.items() if session.parent)
+    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents)
     for session in rows.values():
         page.consumers.append(session.consumer)
         page.users.append(session.user)
@@ -265,9 +272,9 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     tokens = zip(stored.token_hashes, stored.token_ends, strict=True)
     uses = column_from(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
-    connections = dict(stored.connections)
+    connections, parents = dict(stored.connections), dict(stored.parents)
     for consumer, user, due_ms, token_count, used_ms in rows:
-        session = Session(user, consumer, connections.get(consumer))
+        session = Session(user, consumer, connections.get(consumer), parents.get(consumer, b""))
         session.used_ms = used_ms
         session.due_ms = due_ms
         session.tokens.update(islice(tokens, token_count))

@@ -1,0 +1,135 @@
+"""What the commands show of AMQP connections, their consumers, and the queues and exchanges that they declare."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from sybline.state_machine.commands import EndSessions
+from sybline.telemetry.metrics import Metrics
+from tests.support.admin_cli import Typed
+from tests.support.amqp import Amqp, Channel, serving_amqp
+from tests.support.api_server import Api
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def amqp() -> AsyncIterator[Amqp]:
+    async with serving_amqp() as serving:
+        await serving.api.add_user("ann", "ROOT")
+        yield serving
+
+
+@pytest.fixture
+def api(amqp: Amqp) -> Api:
+    return amqp.api
+
+
+@pytest.fixture
+async def channel(amqp: Amqp) -> Channel:
+    """A channel whose consumer holds a message of the queue `q`."""
+    opened = await amqp.channel("ann", properties={"connection_name": "worker"})
+    await opened.call("queue.declare", queue="q")
+    await opened.call("basic.qos", prefetch_count=1)
+    await opened.call("basic.consume", queue="q")
+    opened.publish("q", b"body")
+    assert (await opened.receive()).name == "basic.deliver"
+    return opened
+
+
+def address_of(channel: Channel) -> str:
+    return "{}:{}".format(*channel.client.writer.get_extra_info("sockname"))
+
+
+async def as_json(typed: Typed, line: str) -> Any:
+    status, printed = await typed(f"{line} --output json")
+    assert status == 0, printed
+    return json.loads(printed)
+
+
+async def test_a_connection_is_listed_with_its_consumers_below_it(channel: Channel, typed: Typed) -> None:
+    own, consumer = (await as_json(typed, "sessions list ann"))["sessions"]
+    address = address_of(channel)
+    connection = {"session": own["id"], "protocol": "amqp", "address": address, "client_name": "worker", "member": "m1"}
+    assert own["connection"] == consumer["connection"] == connection
+    assert (own["ends_in_ms"], own["held"], consumer["held"][0]["queue"]) == (0, [], "q")
+    head, first, second = (await typed("sessions list ann"))[1].splitlines()
+    assert head.split() == ["USER", "SESSION", "LAST", "USED", "EXPIRES", "IN", "UNACKED", "CONNECTION"]
+    assert first.partition(" ago ")[2].split() == ["-", "-", "AMQP", address, "at", "m1", "(worker)"]
+    assert second.endswith(f"consumer of AMQP {address}")
+
+
+async def test_without_connections_the_list_of_sessions_is_that_of_earlier_releases(typed: Typed) -> None:
+    assert (await typed("sessions list"))[1].splitlines()[0].endswith("UNACKED")
+    listed = (await as_json(typed, "sessions list"))["sessions"]
+    assert {tuple(each) for each in listed} == {("id", "username", "ends_in_ms", "used_ms_ago", "held")}
+
+
+async def test_ending_the_session_of_a_connection_closes_it_and_frees_what_it_held(api: Api, channel: Channel) -> None:
+    await channel.call("queue.declare", queue="own", exclusive=True)
+    machine = api.log.machine
+    [login] = {each.connection.session for each in machine.sessions("ann") if each.connection is not None}
+    api.log.apply(EndSessions(api.admin, "ann", login))
+    async with asyncio.timeout(4):  # Two seconds, and as much again for a busy machine.
+        assert (await channel.client.wait_for_end())["reply_code"] == 320
+    assert (machine.ready_messages("q"), machine.queue("own"), [*machine.sessions("ann")]) == (1, None, [])
+
+
+async def test_a_queue_lists_each_amqp_consumer_once(channel: Channel, typed: Typed) -> None:
+    channel.publish("q", b"second")
+    assert (await channel.call("basic.get", queue="q")).body == b"second"
+    rows = [line.split()[:7] for line in (await typed("queues show q"))[1].splitlines() if line.startswith("ann ")]
+    assert sorted(rows) == [
+        ["ann", address_of(channel), "m1", "AMQP", kind, "1", "1"] for kind in ("polling", "stream")
+    ]
+
+
+async def test_the_flags_of_an_exchange_are_listed(channel: Channel, typed: Typed) -> None:
+    await channel.call("exchange.declare", exchange="both", auto_delete=True, internal=True)
+    await channel.call("exchange.declare", exchange="inner", internal=True)
+    await channel.call("exchange.declare", exchange="plain")
+    flags = [line.split()[4:] for line in (await typed("exchanges list"))[1].splitlines()]
+    assert flags == [["FLAGS"], ["auto-delete,", "internal"], ["internal"], ["-"]]
+
+
+async def test_definitions_leave_exclusive_queues_and_auto_delete_exchanges_alone(
+    api: Api, channel: Channel, typed: Typed, tmp_path: Path
+) -> None:
+    await channel.call("queue.declare", queue="own", exclusive=True)
+    await channel.call("exchange.declare", exchange="brief", auto_delete=True)
+    await channel.call("exchange.bind", source="amq.direct", destination="brief")
+    for exchange, queue in (("brief", "q"), ("amq.direct", "q"), ("amq.direct", "own")):
+        await channel.call("queue.bind", exchange=exchange, queue=queue, routing_key="k")
+    exported = yaml.safe_load((await typed("definitions export"))[1])
+    assert [*exported["queues"]] == ["q"]
+    assert exported["exchanges"] == {"amq.direct": {"kind": "direct", "bindings": [{"routing_key": "k", "queue": "q"}]}}
+
+    file = tmp_path / "cluster.yaml"
+    for more in ({}, {"brief": {"kind": "topic"}}):
+        file.write_text(yaml.safe_dump({"queues": exported["queues"], "exchanges": exported["exchanges"] | more}))
+        status, printed = await typed(f"definitions apply {file} --delete --yes")
+        assert (status, "exchange brief is left alone" in printed) == (0, bool(more)), printed
+    assert [each["bindings"] for each in (await as_json(typed, "exchanges list"))["exchanges"]] == [3, 1]
+    assert api.log.machine.queue("own") is not None
+
+
+async def test_the_metrics_count_connections_channels_lost_messages_and_errors(amqp: Amqp, channel: Channel) -> None:
+    metrics = Metrics()
+    assert b"sybline_amqp_" not in metrics.render()
+    metrics.watch_amqp(amqp.server.count)
+    channel.publish("nowhere", mandatory=True)
+    assert (await channel.receive()).name == "basic.return"
+    failing = await channel.client.channel()
+    await failing.ask("queue.declare", queue="missing", passive=True)
+    await channel.client.channel()
+    assert [line for line in metrics.render().decode().splitlines() if line.startswith("sybline_amqp_")] == [
+        "sybline_amqp_connections 1",
+        "sybline_amqp_channels 2",
+        "sybline_amqp_unroutable_messages_total 1",
+        'sybline_amqp_errors_total{code="404"} 1',
+    ]

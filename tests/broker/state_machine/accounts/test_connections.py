@@ -1,0 +1,232 @@
+"""The sessions of connections, their exclusive queues, and sole consumers (S-13, F-11 to F-13)."""
+
+from typing import Any
+
+import pytest
+
+from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.commands import (
+    AnyCommand,
+    Caller,
+    Checkout,
+    CloseSession,
+    ConnectionInfo,
+    DeclareQueue,
+    DeleteQueue,
+    DeleteUser,
+    EndSessions,
+    OpenSession,
+    RenewSubscriptions,
+    SetPassword,
+    Subscribe,
+    Tick,
+    Unsubscribe,
+)
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.queues import subscriptions
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, SessionOpened
+from tests.support.replicas import FOR_EVER_MS, LEASE_MS, PASSWORD, Replicas, positions_of, reason_of
+
+PROCESS, OTHER_PROCESS = b"process1", b"process2"
+INFO = ConnectionInfo("amqp", "192.0.2.1:50412", "worker", 1)
+LOCKED = Rejected(Reason.QUEUE_LOCKED, "q")
+
+
+@pytest.fixture
+def replicas() -> Replicas:
+    return Replicas()
+
+
+def id_of(name: str, process: bytes = PROCESS) -> bytes:
+    return name.encode().ljust(8, b".") + process
+
+
+def connect(replicas: Replicas, name: str, user: str = "root", process: bytes = PROCESS) -> Caller:
+    credential, consumer = replicas.machine.credential(user), id_of(name, process)
+    assert credential is not None
+    opened = replicas.apply(OpenSession(user, credential.epoch, consumer, consumer, FOR_EVER_MS, connection=INFO))
+    assert isinstance(opened, SessionOpened), opened
+    return Caller(user, consumer)
+
+
+def declare(replicas: Replicas, caller: Caller, name: str = "q", **policy: Any) -> AnyReply:
+    exclusive = QueuePolicy(exclusive=True, overflow="skip", **policy)
+    return replicas.apply(DeclareQueue(caller, name, name, 10, -1, False, policy=exclusive))
+
+
+def subscribe(replicas: Replicas, login: Caller, holder: str, name: str = "", *, is_sole: bool = False) -> AnyReply:
+    return replicas.apply(Subscribe(login, "q", id_of(holder), name, is_sole))
+
+
+def lease(replicas: Replicas, login: Caller, holder: str, queue: str = "q") -> AnyReply:
+    return replicas.apply(Checkout(Caller(login.user, id_of(holder)), queue, 1, 1_000, LEASE_MS, login=login.consumer))
+
+
+def queues(replicas: Replicas) -> list[str]:
+    return sorted(replicas.machine.queue_names())
+
+
+# --- connections ---
+def test_a_connection_ends_15_s_after_the_last_renewal_of_its_own_process(replicas: Replicas) -> None:
+    renewed, forgotten = connect(replicas, "a"), connect(replicas, "b", process=OTHER_PROCESS)
+    declare(replicas, renewed, "kept")
+    declare(replicas, forgotten, "lost")
+    replicas.tick(limits.SUBSCRIPTION_MS - 1)
+    assert replicas.apply(RenewSubscriptions(PROCESS)) == Done()
+    assert queues(replicas) == ["kept", "lost"]
+    replicas.tick(1)
+    assert (replicas.machine.has_session(forgotten), queues(replicas)) == (False, ["kept"])
+    assert replicas.apply(RenewSubscriptions(OTHER_PROCESS)) == Done(changed=False)
+    replicas.tick(limits.SUBSCRIPTION_MS - 2)
+    assert replicas.machine.has_session(renewed)
+    replicas.tick(1)
+    assert (replicas.machine.has_session(renewed), queues(replicas)) == (False, [])
+
+
+@pytest.mark.parametrize("way", ["closed", "ended", "new password", "user deleted"])
+def test_exclusive_queues_go_with_their_connection_however_it_ends(replicas: Replicas, way: str) -> None:
+    replicas.user("ann", "ROOT")
+    login = connect(replicas, "a", "ann")
+    declare(replicas, login)
+    declare(replicas, connect(replicas, "b"), "other")
+    replicas.apply(DeclareQueue(login, "shared", "shared", 10, -1, False))
+    replicas.publish("q")
+    subscribe(replicas, login, "one")
+    assert positions_of(lease(replicas, login, "one"))
+    endings: dict[str, AnyCommand] = {
+        "closed": CloseSession(login),
+        "ended": EndSessions(replicas.root, "ann", login.consumer),
+        "new password": SetPassword(replicas.root, "ann", PASSWORD),
+        "user deleted": DeleteUser(replicas.root, "ann"),
+    }
+    assert not isinstance(replicas.apply(endings[way]), Rejected)
+    assert queues(replicas) == ["other", "shared"]
+
+
+def test_a_tick_ends_lapsed_connections_as_far_as_their_queues_fit_its_budget(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subscriptions, "ENDED_PER_TICK_MAX", 2)
+    logins = [connect(replicas, name) for name in "dcba"]
+    for name in "xyz":
+        declare(replicas, logins[0], name)
+    replicas.now_ms += limits.SUBSCRIPTION_MS
+    for ended in (1, 3, 4):
+        assert replicas.apply(Tick()) == Done()
+        assert replicas.machine.connections_of_process(PROCESS) == logins[ended:]
+    assert (queues(replicas), replicas.tick()) == ([], 0)
+
+
+def test_a_login_at_the_limit_evicts_no_connection(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 2)
+    oldest = connect(replicas, "a")
+    replicas.now_ms += 2_000
+    replicas.declare("q")  # The administrator's login is now the more recently used one.
+    connect(replicas, "b")
+    assert (replicas.machine.has_session(oldest), replicas.machine.has_session(replicas.root)) == (True, False)
+    assert reason_of(replicas.open_session("root", "third")) is Reason.LIMIT
+
+
+def test_a_consumer_is_listed_with_its_connection_while_that_is_open(replicas: Replicas) -> None:
+    def connections() -> dict[bytes, object]:
+        listed = ((each.consumer, each.connection) for each in replicas.machine.sessions())
+        return {consumer: (found.session, found.info) for consumer, found in listed if found is not None}
+
+    login = connect(replicas, "a")
+    replicas.declare("q")
+    replicas.publish("q", 2)
+    assert positions_of(lease(replicas, login, "amqp"))
+    assert positions_of(lease(replicas, replicas.root, "stream"))
+    assert connections() == dict.fromkeys((login.consumer, id_of("amqp")), (login.consumer, INFO))
+    replicas.logout(login)
+    assert connections() == {}
+
+
+def test_the_new_fields_wait_for_state_version_3(replicas: Replicas) -> None:
+    root = replicas.root
+    for before, now in (
+        (OpenSession("root", 1, b"t", b"c", 1), OpenSession("root", 1, b"t", b"c", 1, connection=INFO)),
+        (DeleteQueue(root, "q"), DeleteQueue(root, "q", if_empty=True)),
+        (DeclareQueue(root, "q", "q", 1, 1, False), DeclareQueue(root, "q", "q", 1, 1, False, declaration=b"x")),
+    ):
+        assert (versions.needed_by(before), versions.needed_by(now)) == (versions.FIRST, 3)
+
+
+# --- exclusive queues ---
+def test_the_queue_of_a_connection_is_locked_for_other_sessions_of_the_same_user(replicas: Replicas) -> None:
+    owner = connect(replicas, "a")
+    declare(replicas, owner)
+    replicas.publish("q")
+    assert subscribe(replicas, owner, "own", "name") == Done()
+    for other in (connect(replicas, "b"), replicas.root):
+        assert replicas.machine.is_foreign_queue("q", other)
+        assert declare(replicas, other) == LOCKED
+        assert subscribe(replicas, other, "foreign") == subscribe(replicas, other, "foreign", "name") == LOCKED
+        assert reason_of(lease(replicas, other, "foreign")) is Reason.FETCH_NOT_ALLOWED
+    assert not replicas.machine.is_foreign_queue("q", owner)
+    assert isinstance(declare(replicas, owner), Done)
+
+
+def test_a_connection_consumes_and_fetches_from_its_queue_as_often_as_it_likes(replicas: Replicas) -> None:
+    owner = connect(replicas, "a")
+    declare(replicas, owner)
+    published = replicas.publish("q", 3)
+    assert subscribe(replicas, owner, "one") == subscribe(replicas, owner, "two") == Done()
+    assert [positions_of(lease(replicas, owner, each))[0] for each in ("two", "one", "poller")] == published
+
+
+@pytest.mark.parametrize("auto_delete", [False, True])
+def test_the_queue_of_a_connection_needs_no_consumer_unless_it_is_auto_delete(
+    replicas: Replicas, *, auto_delete: bool
+) -> None:
+    owner = connect(replicas, "a")
+    declare(replicas, owner, auto_delete=auto_delete)
+    replicas.now_ms += limits.UNCLAIMED_QUEUE_MS
+    replicas.apply(RenewSubscriptions(PROCESS))
+    replicas.tick()
+    assert subscribe(replicas, owner, "one") == Done()
+    replicas.apply(Unsubscribe("q", id_of("one"), 0))
+    assert queues(replicas) == ([] if auto_delete else ["q"])
+
+
+def test_a_connection_leaves_alone_a_later_queue_of_the_same_name(replicas: Replicas) -> None:
+    first = connect(replicas, "a")
+    declare(replicas, first)
+    replicas.apply(DeleteQueue(first, "q"))
+    declare(replicas, connect(replicas, "b"))
+    replicas.logout(first)
+    assert queues(replicas) == ["q"]
+
+
+@pytest.mark.parametrize("name", [limits.SERVER_NAMED_PREFIX + "abc", limits.DIRECT_REPLY_TO + ".abc"])
+def test_a_plain_producer_reads_replies_from_a_queue_that_its_member_names(replicas: Replicas, name: str) -> None:
+    replicas.user("asker", "PRODUCER")
+    asker, server = connect(replicas, "a", "asker"), replicas.user("server", "CONSUMER")
+    assert reason_of(declare(replicas, asker, "amq.other")) is Reason.FORBIDDEN
+    assert declare(replicas, asker, name) == Done()
+    assert replicas.publish(name, by=server) == positions_of(lease(replicas, asker, "poller", name))
+
+
+# --- sole consumers ---
+def test_a_sole_consumer_keeps_others_away_from_an_ordinary_queue_until_it_ends(replicas: Replicas) -> None:
+    root = replicas.root
+    replicas.declare("q")
+    first, second, third = replicas.publish("q", 3)
+    assert replicas.fetch(root, "q", 1) == [first]
+    assert subscribe(replicas, root, "sole", is_sole=True) == Done()
+    assert subscribe(replicas, root, "other") == subscribe(replicas, root, "other", is_sole=True) == LOCKED
+    assert lease(replicas, root, "other") == LOCKED
+    assert positions_of(lease(replicas, root, "sole")) == [second]
+    replicas.settle(root, "q", [first])
+    assert replicas.counts("q") == (1, 1, 0)
+    replicas.tick(limits.SUBSCRIPTION_MS)
+    assert replicas.fetch(root, "q") == [third]
+
+
+@pytest.mark.parametrize("name", ["", "first"], ids=["new", "takeover"])
+def test_no_consumer_becomes_the_sole_one_beside_another_subscription(replicas: Replicas, name: str) -> None:
+    root = replicas.root
+    replicas.apply(DeclareQueue(root, "q", "q", 10, -1, False, policy=QueuePolicy(expires_ms=60_000)))
+    assert subscribe(replicas, root, "one", "first") == subscribe(replicas, root, "two") == Done()
+    assert subscribe(replicas, root, "sole", name, is_sole=True) == LOCKED
