@@ -1,7 +1,7 @@
 """Programs that use the delivery features: queue policies, exchanges, marks, subscriptions, ticks and the clock.
 
     events (topic) ──► jobs, audit ──► dead (fanout) ──► graves          "" ──► replies
-       └─ alternate: other (fanout) ──► audit
+       └─ alternate: other (fanout) ──► audit                            amq.default ──► jobs
 
 All durations are fractions of a second, so that they end many times in a run. `promises.py` checks the outcome.
 """
@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import (
     Ack,
     AddBinding,
@@ -44,7 +45,7 @@ ROUTES = {
     ("events", "job.us.west"): (JOBS,),
     ("events", "job"): (JOBS,),
     ("events", "stray"): (AUDIT,),
-    ("", JOBS): (JOBS,),
+    (BY_QUEUE_NAME, JOBS): (JOBS,),
     ("", REPLIES): (REPLIES,),
 }
 ATTEMPTS = 2
@@ -89,8 +90,8 @@ class Features:
             DeclareQueue(caller, GRAVES, GRAVES, rng.choice((10, 1_000, 1_000)), 0, False),
             DeclareQueue(caller, JOBS, JOBS, rng.choice((12, 100)), ATTEMPTS, False, rng.choice((0, 150)), jobs),
             DeclareQueue(caller, AUDIT, AUDIT, 10, ATTEMPTS, False, policy=audit),
-            DeclareExchange(caller, "dead", "fanout"),
-            DeclareExchange(caller, "other", "fanout"),
+            DeclareExchange(caller, "dead", "fanout", is_internal=True),
+            DeclareExchange(caller, "other", "fanout", auto_delete=True, is_internal=True),
             DeclareExchange(caller, "events", "topic", "other"),
             AddBinding(caller, "dead", "", GRAVES),
             AddBinding(caller, "other", "", AUDIT),

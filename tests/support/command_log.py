@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.exchange_kinds import KINDS
+from sybline.exchange_kinds import BY_QUEUE_NAME, KINDS
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.actions import Action
@@ -30,6 +30,7 @@ from sybline.state_machine.commands import (
     CloseSession,
     ConfigureExchange,
     ConfigureQueue,
+    ConnectionInfo,
     ConsumerBatch,
     CreateRole,
     CreateUser,
@@ -74,6 +75,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import SessionOpened
 from tests.support.delivery_options import changed_policy, random_marks, random_policy
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, ranges_of
@@ -86,7 +88,7 @@ ROLES = ("ADMIN", "PRODUCER", "CONSUMER", "narrow")
 LEASE_MS = 20_000
 DEARER = replace(PASSWORD, cost_p=3)
 PROCESS = b"process1"
-TARGETS = (("x", ""), ("y", "k1"), ("", "k2"))  # of dead letters
+TARGETS = (("x", ""), ("y", "k1"), ("", "k2"), (BY_QUEUE_NAME, "b"))  # of dead letters
 PREAMBLE = 8  # commands that make people; none of them is a repeat
 
 
@@ -101,6 +103,7 @@ class CommandLog:
         self._sequence = 0
         self._positions: list[int] = []
         self._callers: list[Caller] = []
+        self._connections: list[Caller] = []
         self._frames: dict[tuple[str, bytes], int] = {}  # newest frame of each producer
         self._makers: list[tuple[Callable[[], AnyCommand], int]] = [
             (self._publish, 6),
@@ -115,6 +118,7 @@ class CommandLog:
             (self._manage, 3),
             (self._route, 4),
             (self._use_delivery_features, 6),
+            (self._use_connection, 4),
             (self._login, 2),
             (self._logout, 2),
             (self._publish_from_outside, 1),
@@ -266,7 +270,33 @@ class CommandLog:
     def _subscription(self, login: Caller, stream: Caller, queue: str) -> AnyCommand:
         if self._rng.random() < 0.3:
             return Unsubscribe(queue, stream.consumer, self._rng.choice((0, 5_000)))
-        return Subscribe(login, queue, stream.consumer, self._rng.choice(("", "name")))
+        return Subscribe(login, queue, stream.consumer, self._rng.choice(("", "name")), self._rng.random() < 0.15)
+
+    def _use_connection(self) -> AnyCommand:
+        """Return what AMQP connections do. Their process is renewed only now and then, so some of them lapse."""
+        if self._machine.version < OpenSession.fields_since["connection"]:
+            return Tick()
+        rng = self._rng
+        self._connections = [each for each in self._connections if self._machine.has_session(each)]
+        if not self._connections or rng.random() < 0.1:
+            opening = replace(self._login(rng.choice(USERS)), resume_token_hash=b"")
+            self._connections.append(login := Caller(opening.username, b"%8d" % len(self.log) + PROCESS))
+            return replace(opening, consumer=login.consumer, connection=ConnectionInfo("amqp", "host:1", "client", 1))
+        login, queue = rng.choice(self._connections), rng.choice(("own", "own", "a"))
+        if not self._has("own"):
+            policy = QueuePolicy(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
+            return DeclareQueue(login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, b"declared")
+        holder = self._stream_of(login)
+        by_name = replace(self._number(batch(login, (rng.choice((queue, *QUEUES)), b"ab"))), exchanges=(BY_QUEUE_NAME,))
+        commands: tuple[AnyCommand, ...] = (
+            EnqueueBatch((replace(by_name, producer=b""), by_name)),
+            Checkout(holder, queue, 2, 1 << 20, LEASE_MS, login=login.consumer),
+            self._subscription(login, holder, queue),
+            AddBinding(login, rng.choice(("x", "amq.fanout")), "", queue),
+            DeleteQueue(login, queue, if_empty=True),
+            CloseSession(login),
+        )
+        return rng.choices(commands, (4, 4, 2, 2, 1, 1))[0]
 
     def _use_delivery_features(self) -> AnyCommand:
         if self._machine.version < SetClock.since:
@@ -332,9 +362,10 @@ class CommandLog:
         if self._machine.version < DeclareExchange.since:
             return Tick()
         rng, caller = self._rng, self._caller()
-        name, other = rng.sample(("x", "y"), 2)
-        if self._machine.exchange(name) is None:
-            return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)))
+        name, other = rng.sample(("x", "y", "amq.fanout"), 2)
+        if self._machine.declared_exchange(name) is None:
+            traits = rng.random() < 0.4, rng.random() < 0.2, rng.choice((b"", b"declared"))
+            return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)), *traits)
         destination = rng.choice((*QUEUES, other))
         binding = name, rng.choice((*KEYS, "#", "*")), destination, destination == other
         published = self._publish()

@@ -23,6 +23,12 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     Reason.BIND_QUEUE_NOT_FOUND: ("q", (), "NOT_FOUND", "queue name used does not exist: 'q'"),
     Reason.KEY_NOT_FOUND: ("k", ("k", "l"), "NOT_FOUND", "routing key does not exist: 'k', 'l'"),
     Reason.EXCHANGE_NOT_FOUND: ("x", (), "NOT_FOUND", "exchange does not exist: 'x'"),
+    Reason.EXCHANGE_INTERNAL: (
+        "x",
+        (),
+        "PERMISSION_DENIED",
+        "exchange 'x' is internal: publish to one that is bound to it",
+    ),
     Reason.EXCHANGE_EXISTS: (
         "x",
         ("kind", "topic", "direct"),

@@ -17,7 +17,7 @@ from sybline.state_machine.commands import (
     SetQueueAccess,
 )
 from sybline.state_machine.queues import exchanges
-from sybline.state_machine.queues.exchanges import Binding, Exchanges
+from sybline.state_machine.queues.exchanges import Binding, Exchange, Exchanges
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import Replicas, frame, reason_of
 
@@ -72,7 +72,7 @@ def test_a_message_visits_each_exchange_of_a_cycle_once(replicas: Replicas) -> N
 def test_a_chain_of_exchanges_may_be_longer_than_the_recursion_limit() -> None:
     table, length = Exchanges({}), sys.getrecursionlimit() + 1
     for number in range(length):
-        table.add(str(number), "fanout", alternate=str(number + 1))
+        table.add(Exchange(str(number), "fanout", alternate=str(number + 1)))
     assert table.route("0", "k") == ()
 
 
@@ -163,7 +163,7 @@ def test_the_patterns_of_all_exchanges_share_a_limit(replicas: Replicas, monkeyp
 def test_the_route_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchanges, "_CACHE_COST_MAX", 10 * exchanges._ROUTE_COST)
     table = Exchanges({})
-    table.add("x", "topic", "")
+    table.add(Exchange("x", "topic", ""))
     for number in range(95):
         table.route("x", str(number))
     assert 0 < len(table._cache) <= 10
