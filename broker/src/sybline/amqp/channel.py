@@ -93,9 +93,11 @@ class AmqpChannel:
                 if (body := content.add(kind, payload)) is not None:
                     self._publish(body)
             elif kind != METHOD_FRAME:
+                ids = NO_METHOD
                 raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method, got a frame of type {kind}")
             elif (ids := payload[:ID_BYTES]) == _PUBLISH_IDS:
-                content.begin(payload)
+                if content.begin(payload) and not exchanges.is_known(self._client, content.target.method.exchange):
+                    self._start(self._serve(content.target.method))
             elif ids == _ACK_IDS and len(payload) == _ACK.size:
                 _, tag, bits = _ACK.unpack(payload)
                 self._settle("ack", tag, multiple=bits & 1)
@@ -132,6 +134,7 @@ class AmqpChannel:
             methods.ExchangeDelete: partial(exchanges.delete_exchange, client),
             methods.ExchangeBind: partial(exchanges.bind_exchange, client),
             methods.ExchangeUnbind: partial(exchanges.unbind_exchange, client),
+            methods.BasicPublish: partial(exchanges.check_destination, client),
             methods.BasicQos: receiving.qos,
             methods.BasicConsume: receiving.consume,
             methods.BasicCancel: receiving.cancel,

@@ -146,7 +146,7 @@ class AmqpConnection:
             self._admit(self)
             client.login = await handshake.open_session(client, self._credential, method)
         except FAILURES as failure:
-            self.fail(failure, IDS[type(method)])
+            self.fail(failure, IDS[type(method)] if isinstance(method, methods.ConnectionOpen) else NO_METHOD)
             return
         self._has_session = self._is_open = True
         self.wire.frame_bytes_max = self._tuning.frame_max

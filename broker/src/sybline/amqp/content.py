@@ -77,9 +77,10 @@ class ContentReader:
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
-    def begin(self, payload: bytes) -> None:
-        """Read a basic.publish."""
-        if payload != self._last_method:
+    def begin(self, payload: bytes) -> bool:
+        """Read a basic.publish, and return whether it differs from the last one."""
+        is_new = payload != self._last_method
+        if is_new:
             method = decode_method(payload)
             assert isinstance(method, BasicPublish)
             if method.immediate:  # Clients compare this text with RabbitMQ's.
@@ -88,6 +89,7 @@ class ContentReader:
             self.target = Target(method, (method.routing_key, stored_exchange(method.exchange)))
             self._last_method = payload
         self.expected = HEADER_FRAME
+        return is_new
 
     def add(self, kind: int, payload: bytes) -> bytes | None:
         """Read the next frame of the message, and return the body if it is complete."""

@@ -9,9 +9,9 @@ from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp.queues import remove_binding
 from sybline.amqp_codec import arguments, methods
 from sybline.api.validation import check_binding_key, check_exchange_name
-from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.state_machine import commands
-from sybline.state_machine.access import forbidden
+from sybline.state_machine.access import destination_entity, forbidden
 from sybline.state_machine.actions import Action
 from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.read_exchanges import DeclaredExchange
@@ -19,6 +19,7 @@ from sybline.state_machine.replies import Done, Reason, Rejected
 
 # Clients declare the exchanges that they use at every start, so any user of messages may learn that one exists.
 _SEEING: Final = (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES)
+_DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)
 _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
 
@@ -44,6 +45,19 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
             return methods.ExchangeDeclareOk()
         if isinstance(reply, Rejected) and reply.reason is not Reason.EXCHANGE_EXISTS:
             raise client.error(reply)
+
+
+def is_known(client: Client, name: str) -> bool:
+    """Return whether the local state has an exchange."""
+    return name in _DEFAULTS or client.machine().declared_exchange(name) is not None
+
+
+async def check_destination(client: Client, method: methods.BasicPublish) -> None:
+    """Fail a publish to a missing exchange before it is batched, so that the channel's later ones are not stored."""
+    await client.catch_up()
+    client.check_permission(Action.SUBMIT_BATCHED_MESSAGES, destination_entity(method.exchange, method.routing_key))
+    if not is_known(client, method.exchange):
+        raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
 
 
 def _check_visible(client: Client, name: str) -> None:

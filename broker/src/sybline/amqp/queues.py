@@ -63,6 +63,8 @@ class QueueMethods:
 
     async def _declare_named(self, name: str, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
         is_reply_queue = name.startswith(limits.DIRECT_REPLY_TO + ".")
+        if not (method.passive or is_reply_queue):
+            check_not_reserved("queue", name)
         while True:  # It repeats only if another client has created the queue in between.
             consumers = await self._count_consumers(name)
             queue = self._machine().queue(name)
@@ -71,7 +73,6 @@ class QueueMethods:
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
                 return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready, consumers)
-            check_not_reserved("queue", name)
             reply = await self._client.propose(self._build_declaration(name, method))
             if reply == Done():
                 return methods.QueueDeclareOk(name, 0, 0)

@@ -8,7 +8,7 @@ from array import array
 from collections.abc import Container, Mapping, Sequence
 from itertools import accumulate, chain, groupby, repeat
 from operator import attrgetter, mul
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -120,7 +120,7 @@ def _key_of_single_message(request: pb.PublishRequest, size: int, body_bytes_max
 
     It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
     """
-    fields = dict(request.ListFields())
+    fields: dict[object, Any] = dict(request.ListFields())
     if not (0 < size <= body_bytes_max and fields.keys() <= _SINGLE_FIELDS):
         return None
     keys, sizes, counts = fields.get(_KEYS, ()), fields.get(_SIZES, ()), fields.get(_COUNTS, (1,))

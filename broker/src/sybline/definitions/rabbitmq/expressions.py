@@ -63,7 +63,7 @@ def translate(expression: str) -> tuple[NameSet, bool]:
     branches = _expand(_TOKEN.findall(expression)[::-1], 0) if compile_expression(expression) else None
     if branches is None:
         return NameSet(), False
-    names, prefixes, is_exact = set(), set(), True
+    names, prefixes, is_exact = set[str](), set[str](), True
     for branch in branches:
         is_anchored, is_whole = branch[:1] == ("^",), branch[-1:] == ("$",)
         tokens = list(branch[is_anchored : len(branch) - is_whole])
