@@ -118,7 +118,7 @@ class CommandLog:
             (self._manage, 3),
             (self._route, 4),
             (self._use_delivery_features, 6),
-            (self._use_connection, 4),
+            (self._use_connection, 2),
             (self._login, 2),
             (self._logout, 2),
             (self._publish_from_outside, 1),
@@ -142,7 +142,7 @@ class CommandLog:
             if not self._able():
                 self._append(self._login("root"))
             self._append(self._rng.choices(makers, weights)[0]())
-        return self.log
+        return self.log[:length]
 
     def _append(self, command: AnyCommand) -> None:
         rng = self._rng
@@ -281,22 +281,29 @@ class CommandLog:
         if not self._connections or rng.random() < 0.1:
             opening = replace(self._login(rng.choice(USERS)), resume_token_hash=b"")
             self._connections.append(login := Caller(opening.username, b"%8d" % len(self.log) + PROCESS))
-            return replace(opening, consumer=login.consumer, connection=ConnectionInfo("amqp", "host:1", "client", 1))
+            self._append(replace(opening, consumer=login.consumer, connection=ConnectionInfo("amqp", "h:1", "", 1)))
+        # A connection is short-lived here, so it takes several steps in a row.
         login, queue = rng.choice(self._connections), rng.choice(("own", "own", "a"))
         if not self._has("own"):
             policy = QueuePolicy(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
-            return DeclareQueue(login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, b"declared")
+            self._append(DeclareQueue(login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, b"declared"))
+        if self._machine.exchange("z") is None:
+            self._append(DeclareExchange(login, "z", "fanout", auto_delete=True, is_internal=rng.random() < 0.5))
+            self._append(AddBinding(login, "z", "", "own"))
+        exchange = rng.choice((BY_QUEUE_NAME, BY_QUEUE_NAME, "z"))
+        published = replace(
+            self._number(batch(login, (rng.choice((queue, queue, "a-dlq")), b"ab"))), exchanges=(exchange,)
+        )
+        self._append(EnqueueBatch((replace(published, producer=b""), published)))
         holder = self._stream_of(login)
-        by_name = replace(self._number(batch(login, (rng.choice((queue, *QUEUES)), b"ab"))), exchanges=(BY_QUEUE_NAME,))
         commands: tuple[AnyCommand, ...] = (
-            EnqueueBatch((replace(by_name, producer=b""), by_name)),
             Checkout(holder, queue, 2, 1 << 20, LEASE_MS, login=login.consumer),
             self._subscription(login, holder, queue),
-            AddBinding(login, rng.choice(("x", "amq.fanout")), "", queue),
+            AddBinding(login, "amq.fanout", "", queue),
             DeleteQueue(login, queue, if_empty=True),
             CloseSession(login),
         )
-        return rng.choices(commands, (4, 4, 2, 2, 1, 1))[0]
+        return rng.choices(commands, (5, 2, 1, 1, 1))[0]
 
     def _use_delivery_features(self) -> AnyCommand:
         if self._machine.version < SetClock.since:
