@@ -44,6 +44,7 @@ _LIMITS: Final = (
     ("Unacked messages of an AMQP consumer", "AMQP_PREFETCH_MAX"),
     ("AMQP frame", "AMQP_FRAME_BYTES_MAX"),
     ("AMQP frame before the login", "AMQP_LOGIN_FRAME_BYTES_MAX"),
+    ("All bytes of an AMQP client before the login", "AMQP_LOGIN_BYTES_MAX"),
     ("Nesting of AMQP tables", "AMQP_TABLE_DEPTH_MAX"),
     ("Long poll", "FETCH_WAIT_MS_MAX"),
     ("Lease, with all renewals", "LEASE_RENEWAL_MS_MAX"),

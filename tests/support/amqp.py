@@ -16,6 +16,7 @@ from pamqp import commands
 from structlog.testing import capture_logs
 
 from sybline import limits
+from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.server import AmqpServer
 from sybline.util.memory_budget import MemoryBudget
@@ -237,6 +238,11 @@ class Amqp:
     server: AmqpServer
     logs: Sequence[Mapping[str, Any]]
     clients: list[AmqpClient] = field(default_factory=list)
+
+    def connection_of(self, client: AmqpClient) -> AmqpConnection:
+        """Return the member's side of a client that has logged in."""
+        address = "{}:{}".format(*client.writer.get_extra_info("sockname"))
+        return next(each for each in self.server._connections if each.wire.address == address)
 
     async def dial(self, tls: ssl.SSLContext | None = None) -> AmqpClient:
         """Return a client that has sent nothing yet."""

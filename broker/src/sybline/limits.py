@@ -200,6 +200,7 @@ AMQP_HEARTBEAT_S: Final = 60  # The heartbeat timeout that a member proposes.
 AMQP_TABLE_DEPTH_MAX: Final = 32  # The deepest nesting of field tables and arrays.
 AMQP_PREFETCH_MAX: Final = 65_535  # The most unacked messages of a consumer, also with a prefetch of 0.
 AMQP_LOGIN_FRAME_BYTES_MAX: Final = 8 * KIB  # The largest frame before the login is complete.
+AMQP_LOGIN_BYTES_MAX: Final = 32 * KIB  # The most bytes that a client may send before it has logged in.
 AMQP_LOGIN_S_MAX: Final = 10.0  # A client has this long for the TLS handshake and the login together.
 AMQP_LOGINS_MAX: Final = 1_024  # The most connections that have not logged in. A further one replaces the oldest.
 AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this long without a leader.

@@ -1,7 +1,8 @@
 """Bounds the bytes that a connection has read and not yet stored (Z-7).
 
 A connection may always hold a little. For more it needs a share of the member's memory for receiving, and it is not
-read until it has one. It gives the share up after each commit, so that busy publishers take turns.
+read until it has one. It gives the share up after each commit, so that busy publishers take turns. During a resource
+alarm it begins no large message.
 """
 
 import asyncio
@@ -11,10 +12,14 @@ from typing import Final
 from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.errors import AmqpError, ReplyCode
+from sybline.amqp_codec import methods
+from sybline.api.backpressure import find_publish_blocker
 from sybline.api.in_flight import LARGE_BYTES, Reservation
+from sybline.delivery.consumer import RETRY_S
 from sybline.errors import Overloaded
 
 ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.
+_READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.
 
 
 class Intake:
@@ -23,14 +28,17 @@ class Intake:
     def __init__(self, client: Client) -> None:
         parts = client.context.parts
         self._client = client
+        self._log = parts.log
         self._now_s = parts.clock.monotonic_s
         self._receiving = parts.in_flight.receiving
         self._share_bytes = parts.request_bytes_max
         self.waiting_bytes = 0  # Frames and messages that will be handled without further input.
         self.incomplete_bytes = 0  # Bodies and transactions that need further input.
-        self.is_blocked = False  # The cluster accepts no publishes.
+        self._is_blocked = False  # The cluster accepts no publishes.
         self._share: Reservation | None = None
-        self._share_since_s = 0.0
+        self._share_since_s = self._progress_s = 0.0
+        self._has_progressed = False  # Something was committed or handled since the share was taken.
+        self._last_waiting_bytes = 0
         self._reserving: asyncio.Task[None] | None = None
         self._is_paused = False
 
@@ -50,9 +58,12 @@ class Intake:
         is_small = self.waiting_bytes + self.incomplete_bytes <= LARGE_BYTES
         if is_small and self._share is None and not self._is_paused:
             return
-        if is_small or has_committed or self.is_blocked:
+        if has_committed or self.waiting_bytes < self._last_waiting_bytes:
+            self._has_progressed, self._progress_s = True, self._now_s()
+        self._last_waiting_bytes = self.waiting_bytes
+        if is_small or self._is_blocked or self._is_turn_over:
             self.release()
-        if not (is_small or self.is_blocked or self._share or self._reserving):
+        if not (is_small or self._is_blocked or self._share or self._reserving):
             self._take(self._receiving.try_reserve(self._holder, self._share_bytes))
             if self._share is None:
                 self._reserving = self._client.spawn(self._reserve())
@@ -60,24 +71,60 @@ class Intake:
         self._client.wire.set_paused(self, is_paused=self._is_paused)
 
     @property
+    def _is_turn_over(self) -> bool:
+        """Return whether to give the share to the next connection.
+
+        A message that is half read keeps it, or every waiting connection would hold one. A client that interleaves its
+        messages always has one, so this is limited in time.
+        """
+        if not self._has_progressed:
+            return False
+        return (
+            self.incomplete_bytes <= _READ_BYTES or self._now_s() - self._share_since_s > limits.AMQP_UPLOAD_S_MAX / 2
+        )
+
+    @property
     def _holder(self) -> bytes:
         """Return the user, who gets at most half of the memory with any number of connections."""
         return self._client.login.user.encode()
 
     def _take(self, share: Reservation | None) -> None:
-        self._share, self._share_since_s = share, self._now_s()
+        self._share, self._has_progressed = share, False
+        self._share_since_s = self._progress_s = self._now_s()
+        if self.incomplete_bytes and find_publish_blocker(self._log) is not None:
+            self.release()
 
     async def _reserve(self) -> None:
         while self._share is None:  # This ends with the connection. Those who hold the shares have a deadline.
+            if self.incomplete_bytes:
+                await self.wait_while_blocked()
             with suppress(Overloaded):
                 within_s = limits.AMQP_UPLOAD_S_MAX
                 self._take(await self._receiving.reserve(self._holder, self._share_bytes, within_s=within_s))
         self._reserving = None
         self.update()
 
+    async def wait_while_blocked(self) -> bool:
+        """Wait until the cluster accepts publishes (Z-5) or the connection closes. Return whether it had to wait."""
+        has_waited = False
+        while (blocker := find_publish_blocker(self._log)) is not None:
+            has_waited = True
+            self._set_blocked(methods.ConnectionBlocked(blocker.text))
+            await asyncio.sleep(RETRY_S)  # Alarms have no notification.
+        self._set_blocked(methods.ConnectionUnblocked())
+        return has_waited
+
+    def _set_blocked(self, notice: methods.ConnectionBlocked | methods.ConnectionUnblocked) -> None:
+        if self._is_blocked == isinstance(notice, methods.ConnectionBlocked):
+            return
+        self._is_blocked = not self._is_blocked
+        self.update()
+        if self._client.supports("connection.blocked"):
+            self._client.send(0, notice)
+
     def check_progress(self) -> None:
         """Close the connection if it has held its share for too long without a commit."""
-        if self._share is not None and self._now_s() - self._share_since_s > limits.AMQP_UPLOAD_S_MAX:
+        if self._share is not None and self._now_s() - self._progress_s > limits.AMQP_UPLOAD_S_MAX:
             text = f"a large message or transaction was not completed within {limits.AMQP_UPLOAD_S_MAX:g} s"
             self._client.fail(AmqpError(ReplyCode.RESOURCE_ERROR, text))
 

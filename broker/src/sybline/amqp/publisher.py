@@ -143,7 +143,7 @@ class AmqpPublisher:
         now_s = self._context.parts.clock.monotonic_s
         until_s = now_s() + limits.CALL_DEADLINE_S_DEFAULT
         while True:
-            if await self._wait_while_blocked():
+            if await self._intake.wait_while_blocked():
                 until_s = now_s() + limits.CALL_DEADLINE_S_DEFAULT
             outcome = await self._store(flight)
             if not isinstance(outcome, NotApplied) or now_s() >= until_s:
@@ -163,23 +163,6 @@ class AmqpPublisher:
             return error
         finally:
             reservation.release()
-
-    async def _wait_while_blocked(self) -> bool:
-        """Wait until the cluster accepts publishes (Z-5) or the connection closes. Return whether it had to wait."""
-        blocker = find_publish_blocker(self._log)
-        if blocker is None:
-            return False
-        self._set_blocked(methods.ConnectionBlocked(blocker.text))
-        while find_publish_blocker(self._log) is not None:  # noqa: ASYNC110 - alarms have no notification
-            await asyncio.sleep(RETRY_S)
-        self._set_blocked(methods.ConnectionUnblocked())
-        return True
-
-    def _set_blocked(self, notice: methods.ConnectionBlocked | methods.ConnectionUnblocked) -> None:
-        self._intake.is_blocked = isinstance(notice, methods.ConnectionBlocked)
-        self._intake.update()
-        if self._client.supports("connection.blocked"):
-            self._client.send(0, notice)
 
     # --- outcomes ---
     def _finish(self, flight: _Flight, outcome: Outcome) -> None:

@@ -129,6 +129,7 @@ class AmqpServer:
             raise AmqpError(ReplyCode.NOT_ALLOWED, text)
         self._logging_in.pop(connection, None)
         self._connections.add(connection)
+        connection.wire.is_admitted = True
 
     def _forget(self, connection: AmqpConnection) -> None:
         self._logging_in.pop(connection, None)

@@ -44,6 +44,8 @@ class Wire(asyncio.Protocol):
         self.has_certificate = False
         self.frame_bytes_max = limits.AMQP_LOGIN_FRAME_BYTES_MAX
         self.is_open = False
+        self.is_admitted = False  # The client has logged in, and may send without limit.
+        self._login_bytes = 0
         self.has_read = self.has_written = False  # The heartbeat timer resets them.
         self.lost = asyncio.Event()
         self.writable = asyncio.Event()
@@ -62,6 +64,13 @@ class Wire(asyncio.Protocol):
         self.address = join_address(host.removeprefix("::ffff:"), port)
         self.has_certificate = bool(transport.get_extra_info("peercert"))
 
+    def eof_received(self) -> None:
+        """Give up a client that has ended its side.
+
+        A transport would stay open until the client has read everything, and drop all deliveries meanwhile.
+        """
+        asyncio.get_running_loop().call_soon(self.abort)  # TLS does not expect an abort within this callback.
+
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_open = False
         self.lost.set()
@@ -73,6 +82,16 @@ class Wire(asyncio.Protocol):
         self.has_read = True
         if self._is_out_of_step:
             return
+        if self.is_admitted:
+            self._read(data)
+            return
+        room = limits.AMQP_LOGIN_BYTES_MAX - self._login_bytes
+        self._login_bytes += len(data)
+        self._read(data[:room])
+        if len(data) > room and not self._is_out_of_step:
+            self._lose_step(f"the handshake exceeds the limit of {limits.AMQP_LOGIN_BYTES_MAX} bytes")
+
+    def _read(self, data: bytes) -> None:
         if self._partial or len(data) < self._needed:
             self._partial += data
             if len(self._partial) < self._needed:
