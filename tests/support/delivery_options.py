@@ -28,6 +28,7 @@ def random_policy(rng: random.Random, targets: Sequence[tuple[str, str]]) -> Que
         auto_delete=deletes_itself,
         expires_ms=40_000 if rng.random() < 0.15 else 0,
         limits_exclude_unacked=rng.random() < 0.4,
+        drop_unroutable_dead_letters=rng.random() < 0.4,
     )
 
 

@@ -1281,6 +1281,11 @@ spec:
                   type: string
                   maxLength: 255
                   pattern: *name
+                dropUnroutableDeadLetters:
+                  description: >-
+                    Drops a dead letter whose exchange or routing key leads to no queue. By default, it stays in this
+                    queue until it has a route, and later dead letters wait behind it.
+                  type: boolean
                 singleActiveConsumer: &singleActive
                   description: Delivers only to the oldest consumer; the next one takes over when it ends.
                   type: boolean

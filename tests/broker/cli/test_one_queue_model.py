@@ -47,13 +47,14 @@ POLICY: dict[str, Any] = {
     "retry_jitter_percent": 0,
     "dead_letter_exchange": "failed",
     "dead_letter_routing_key": "late",
+    "drop_unroutable_dead_letters": True,
     "single_active_consumer": True,
     "expires_ms": 86_400_000,
 }
 POLICY_FLAGS = (
     "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "
     "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
-    "--single-active-consumer --expires 1d --limits-exclude-unacked"
+    "--single-active-consumer --expires 1d --limits-exclude-unacked --drop-unroutable-dead-letters"
 )
 
 

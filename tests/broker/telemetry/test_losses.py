@@ -36,3 +36,9 @@ async def test_expiry_and_overflow_are_added_up_while_failures_are_logged_at_onc
     with capture_logs() as lines, pytest.raises(IndexError):
         await log_losses(rounds.pop)
     assert [(line["reason"], line["messages"]) for line in lines] == [*[("delivery_limit", 1)] * 3, ("expired", 6)]
+
+
+def test_an_unroutable_dead_letter_is_a_warning() -> None:
+    with capture_logs() as lines:
+        write_losses({Loss("retries", "unroutable"): 1})
+    assert [(line["log_level"], line["reason"]) for line in lines] == [("warning", "unroutable")]

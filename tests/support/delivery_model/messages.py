@@ -63,7 +63,7 @@ class Messages:
             return True
         oldest = min(dropped, key=queue.messages.index, default=None)
         targets = self._targets(queue, oldest.key if oldest else None)
-        has_route = bool(targets) or oldest is None
+        has_route = bool(targets) or oldest is None or queue.policy.drop_unroutable_dead_letters
         is_waiting = len(queue.parked) > len(queue.dropped)
         return (
             has_route and not is_waiting and all(t.has_room(leaving) for t in targets if t.policy.overflow == "reject")
@@ -230,12 +230,14 @@ class Messages:
         is_open = is_above_limit or any(self._drops_into(target, queue, letter) for target in targets)
         if is_open and message.state != PARKED:
             raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
-        if not routed or not all(target is queue or self.accepts(target, [letter]) for target in targets):
+        if not routed and not (queue.policy.drop_unroutable_dead_letters and queue.has_target):
+            return False
+        if not all(target is queue or self.accepts(target, [letter]) for target in targets):
             return False
         if targets:
             queue.messages.remove(message)
         else:
-            self.remove(queue, message, "cycle")
+            self.remove(queue, message, "cycle" if routed else "unroutable")
         for target in targets:
             if target.policy.overflow != "skip" or target.has_room([letter.size]):
                 self._store_moved(target, replace(letter, key=_letter_key(queue, message.key)))

@@ -140,7 +140,8 @@ class QueueMethods:
             check_equivalent(subject, _compared_values(method), read_declaration(declaration))
         else:  # An administrator has created it, and its other options are like a policy in RabbitMQ.
             overflow = options.overflow if "x-overflow" in method.arguments else None
-            specified = replace(options, limits_exclude_unacked=None, overflow=overflow).specified()
+            options = replace(options, limits_exclude_unacked=None, drop_unroutable_dead_letters=None)
+            specified = replace(options, overflow=overflow).specified()
             check_equivalent(subject, specified, read_options(queue).specified())
 
     # --- bindings ---

@@ -25,6 +25,7 @@ COMPARED_ARGUMENTS: Final = (
     "x-overflow",
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
+    "x-dead-letter-strategy",
     "x-max-priority",
     "x-single-active-consumer",
     "x-delivery-limit",
@@ -123,6 +124,9 @@ def _read_limits(arguments: Mapping[str, object]) -> dict[str, Any]:
 def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
     exchange = _read(arguments, "x-dead-letter-exchange", str)
     routing_key = _read(arguments, "x-dead-letter-routing-key", str)
+    strategy = _read(arguments, "x-dead-letter-strategy", str)
+    if strategy not in (None, "at-most-once", "at-least-once"):
+        raise _invalid("x-dead-letter-strategy", f"it must be at-most-once or at-least-once, not {strategy!r}")
     if exchange is None:
         if routing_key is not None:
             raise _invalid("x-dead-letter-routing-key", "it needs x-dead-letter-exchange")
@@ -132,7 +136,11 @@ def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
     if exchange in ("", ROUTING_KEYS_ALIAS):
         # A queue's name is its routing key. Naming the key needs a permission on that key only.
         exchange = None if routing_key else BY_QUEUE_NAME
-    return {"dead_letter_exchange": exchange, "dead_letter_routing_key": routing_key or None}
+    return {
+        "dead_letter_exchange": exchange,
+        "dead_letter_routing_key": routing_key or None,
+        "drop_unroutable_dead_letters": strategy != "at-least-once",
+    }
 
 
 def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:

@@ -145,6 +145,12 @@ class QueueOptions:
             "without a dead-letter exchange, they go to the queues bound to this key",
         )
     )
+    drop_unroutable_dead_letters: bool | None = _option(
+        Flag(
+            label="Drop unroutable dead letters",
+            description="drop a dead letter whose exchange or routing key leads to no queue, instead of parking it",
+        )
+    )
     single_active_consumer: bool | None = _option(
         Flag(
             applies_to_dead_letters=True,
@@ -294,6 +300,7 @@ class QueueKeywords(TypedDict, total=False):
     retry_jitter_percent: int | None
     dead_letter_exchange: str | None
     dead_letter_routing_key: str | None
+    drop_unroutable_dead_letters: bool | None
     single_active_consumer: bool | None
     exclusive: bool | None
     auto_delete: bool | None

@@ -24,6 +24,7 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     auto_delete: bool = False
     expires_ms: int = 0
     limits_exclude_unacked: bool = False
+    drop_unroutable_dead_letters: bool = False
 
     @property
     def routes_dead_letters(self) -> bool:

@@ -10,7 +10,7 @@ from typing import Final
 import structlog
 
 from sybline.state_machine.queues.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
-from sybline.state_machine.queues.removal import CYCLE
+from sybline.state_machine.queues.removal import CYCLE, UNROUTABLE
 from sybline.state_machine.state import Loss, Losses
 
 LOSS_LOG_S: Final = 5.0
@@ -46,8 +46,9 @@ def write_losses(losses: Mapping[Loss, int]) -> None:
     """Write a line for each queue and reason; if there are too many, the queues with most messages, and a sum."""
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:
-        # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention.
-        write = log.warning if loss.reason == DELIVERY_LIMIT else log.info
+        # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention,
+        # and so does a missing route.
+        write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE) else log.info
         fields = {"moved_to": loss.moved_to} if loss.moved_to else {}
         write("messages_left_without_ack", queue=loss.queue, reason=loss.reason, messages=messages, **fields)
     rest = ordered[LOSS_LINES_MAX:]

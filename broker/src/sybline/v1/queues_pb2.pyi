@@ -104,7 +104,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +122,7 @@ class QueueOptions(_message.Message):
     AUTO_DELETE_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_EXCLUDE_UNACKED_FIELD_NUMBER: _ClassVar[int]
+    DROP_UNROUTABLE_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -139,7 +140,8 @@ class QueueOptions(_message.Message):
     auto_delete: bool
     expires_ms: int
     limits_exclude_unacked: bool
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ...) -> None: ...
+    drop_unroutable_dead_letters: bool
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")

@@ -25,11 +25,12 @@ def binding(source: str, key: str = "", destination: str = "q", kind: str = "que
 def test_a_real_export_is_converted() -> None:
     wanted, _ = imported(WHOLE_BROKER.read_bytes())
     counts_ready = {"limits_exclude_unacked": True}
+    drops = {"drop_unroutable_dead_letters": True}
     assert wanted.queues == {
-        "orders": NO_LIMITS | {"deliveries": 21, "dead_letter_exchange": "dead"},
+        "orders": NO_LIMITS | drops | {"deliveries": 21, "dead_letter_exchange": "dead"},
         "orders.failed": NO_LIMITS,
         "transient": NO_LIMITS,
-        "retry": NO_LIMITS | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
+        "retry": NO_LIMITS | drops | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
         "cache.prices": NO_LIMITS
         | counts_ready
         | {"messages": 2000, "overflow": "drop_oldest", "message_ttl_ms": 60000},
@@ -152,6 +153,18 @@ def test_an_invalid_export_is_rejected_with_its_place(export: Any, vhost: str | 
         ),
         ("classic", [policy("a", {"message-ttl": 90})], {"message-ttl": 500}, {"message_ttl_ms": 90}),
         ("classic", [policy("a", {"dead-letter-routing-key": "k"})], {}, {}),
+        (
+            "quorum",
+            [policy("a", {"dead-letter-exchange": "amq.topic", "dead-letter-strategy": "at-least-once"})],
+            {"delivery-limit": 3},
+            {"deliveries": 4, "dead_letter_exchange": "amq.topic"},
+        ),
+        (
+            "quorum",
+            [policy("a", {"dead-letter-exchange": "amq.topic", "dead-letter-strategy": "at-most-once"})],
+            {"delivery-limit": 3},
+            {"deliveries": 4, "dead_letter_exchange": "amq.topic", "drop_unroutable_dead_letters": True},
+        ),
         ("quorum", [policy("a", {"delivery-limit": 50})], {}, {"deliveries": 51}),
         ("quorum", [policy("a", {"delivery-limit": -2})], {}, {}),
         ("quorum", [policy("a", {"delivery-limit": -1})], {"delivery-limit": 3}, {"deliveries": 4}),

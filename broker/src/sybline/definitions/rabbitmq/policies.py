@@ -10,7 +10,7 @@ from sybline.definitions.rabbitmq.omissions import Omission
 
 # The keys that have an argument of the same name after `x-`. Of two values of a limit, the lower one applies.
 LIMIT_KEYS: Final = ("message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit")
-QUEUE_KEYS: Final = (*LIMIT_KEYS, "overflow", "dead-letter-exchange", "dead-letter-routing-key")
+QUEUE_KEYS: Final = (*LIMIT_KEYS, "overflow", "dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy")
 ALTERNATE: Final = "alternate-exchange"
 EXCHANGE: Final = "exchange"  # beside the types of queues
 
@@ -45,8 +45,8 @@ def explain_unused(key: str) -> str:
         return f"{key} is left out: Sybline has no federation; republish the messages with a program of your own"
     if name == "consumer-timeout":
         return f"{key} is left out: a consumer may hold a message for an hour; ack it within that time"
-    if name.startswith(("ha-", "queue-", "quorum-", "max-in-memory-")) or name.endswith(("-size", "-strategy")):
-        return f"{key} is not needed: every queue is on disk on all members, and dead-lettering is atomic"
+    if name.startswith(("ha-", "queue-", "quorum-", "max-in-memory-")) or name.endswith("-size"):
+        return f"{key} is not needed: every queue is on disk on all members"
     return f"{key} is left out: it has no meaning in Sybline; check whether your programs rely on it"
 
 

@@ -1,7 +1,8 @@
 """Dead-lettering: to the queue's own dead-letter queue or through an exchange (D-2 to D-5, D-8 to D-10).
 
-A dead letter moves at once, or is parked until it has a route and room. These functions are parts of an effect and
-cannot fail. Their callers have already taken the ranges out of their lists.
+A dead letter moves at once, or is parked until it has a route and room. A queue's policy may drop those without a route
+instead. These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of
+their lists.
 """
 
 from sybline import limits
@@ -144,6 +145,7 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
     targets = _open_targets(state, queue, key, size_bytes, facts)
     if targets is None or any(each.next_key(state.first_free_key) is None for each in targets):
         return False
+    is_routed = bool(targets or removal.dead_letter_targets(state, queue, key))
     position = queue.moves.body_position(key)
     marks = queue.marks_of(key)._replace(routing_key=removal.dead_letter_key(queue, key))
     if is_parked:
@@ -156,16 +158,18 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
         count(queue.counters.dead_lettered, reason, 1)
         state.losses.add(Loss(queue.name, reason, targets[0].name), 1)
     else:
-        removal.count_removed(state, queue, removal.CYCLE, 1)
+        removal.count_removed(state, queue, removal.CYCLE if is_routed else removal.UNROUTABLE, 1)
     return True
 
 
 def _open_targets(state: State, queue: Queue, key: int, size_bytes: int, facts: DeadLetterInfo) -> list[Queue] | None:
-    """Return the queues of a dead letter's route that close no cycle, or None if it lacks a route or room."""
+    """Return the queues of a dead letter's route that close no cycle, or None if it must wait for a route or room."""
     routed = removal.dead_letter_targets(state, queue, key)
+    if not routed:
+        return [] if queue.policy.drop_unroutable_dead_letters and queue.policy.routes_dead_letters else None
     targets = [each for each in routed if not facts.closes_cycle(each.name)]
     load = overflow.Load(1, size_bytes, size_bytes)
-    return targets if routed and all(each is queue or overflow.accepts(state, each, load) for each in targets) else None
+    return targets if all(each is queue or overflow.accepts(state, each, load) for each in targets) else None
 
 
 def _takes_move(state: State, target: Queue, size_bytes: int) -> bool:

@@ -118,8 +118,8 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
         return False
     load = Load(leaving + messages, leaving_bytes + body_bytes)
     targets = removal.dead_letter_targets(state, queue, key)
-    is_routed = bool(targets) or key == END
-    return is_routed and all(each.policy.overflow != "reject" or accepts(state, each, load) for each in targets)
+    may_leave = bool(targets) or key == END or queue.policy.drop_unroutable_dead_letters
+    return may_leave and all(each.policy.overflow != "reject" or accepts(state, each, load) for each in targets)
 
 
 def _droppable(queue: Queue) -> Iterator[MessageRange]:

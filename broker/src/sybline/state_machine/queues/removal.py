@@ -13,6 +13,7 @@ from sybline.state_machine.state import Loss, State
 
 PURGED: Final = "purged"
 CYCLE: Final = "cycle"
+UNROUTABLE: Final = "unroutable"
 
 
 def remove(state: State, queue: Queue, span: MessageRange, reason: str) -> None:

@@ -1,0 +1,120 @@
+"""A queue that drops the dead letters that reach no queue, instead of parking them (D-8, F-7, G-3)."""
+
+from typing import Any
+
+import pytest
+
+from sybline import limits
+from sybline.state_machine.commands import (
+    AddBinding,
+    Bind,
+    ConfigureQueue,
+    DeclareExchange,
+    DeclareQueue,
+    DeleteQueue,
+    Tick,
+)
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.replies import Done, Enqueued, Rejected
+from sybline.state_machine.state import Loss
+from tests.support.replicas import Replicas, batch
+
+TTL_MS = 100
+
+
+@pytest.fixture
+def replicas() -> Replicas:
+    return Replicas()
+
+
+def declare(replicas: Replicas, name: str, size: int = 100, *, drops: bool = False, **options: Any) -> None:
+    policy = QueuePolicy(drop_unroutable_dead_letters=drops, **options)
+    assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, policy=policy)) == Done()
+
+
+def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
+    ids = replicas.publish(key)
+    replicas.tick(TTL_MS)
+    return ids
+
+
+@pytest.mark.parametrize(("exchange", "key"), [("missing", ""), ("unbound", ""), ("", "nowhere")])
+def test_a_dead_letter_without_a_route_is_dropped_counted_and_logged(
+    replicas: Replicas, exchange: str, key: str
+) -> None:
+    assert replicas.apply(DeclareExchange(replicas.root, "unbound", "fanout", "")) == Done()
+    target = {"dead_letter_exchange": exchange, "dead_letter_routing_key": key}
+    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, **target)
+    expire_one(replicas)
+    counters = replicas.stats("q").counters
+    assert replicas.counts("q") == (0, 0, 0)
+    assert (counters.removed, counters.dead_lettered) == ({"unroutable": 1}, {})
+    assert replicas.machine.take_losses() == {Loss("q", "unroutable"): 1}
+
+
+@pytest.mark.parametrize("drops", [True, False])
+def test_a_deleted_queue_stalls_a_shared_retry_queue_only_without_the_option(replicas: Replicas, drops: bool) -> None:
+    assert replicas.apply(DeclareExchange(replicas.root, "work", "direct", "")) == Done()
+    declare(replicas, "q", drops=drops, message_ttl_ms=TTL_MS, dead_letter_exchange="work")
+    for name in ("gone", "alive"):
+        declare(replicas, name)
+        assert replicas.apply(AddBinding(replicas.root, "work", f"retry.{name}", name)) == Done()
+        assert replicas.apply(Bind(replicas.root, "q", f"retry.{name}")) == Done()
+    assert replicas.apply(DeleteQueue(replicas.root, "gone")) == Done()
+    expire_one(replicas, "retry.gone")
+    later = expire_one(replicas, "retry.alive")
+    assert replicas.fetch(replicas.root, "alive") == (later if drops else [])
+    assert replicas.counts("q") == (0, 0, 0 if drops else 2)
+
+
+def test_a_dead_letter_that_lacks_room_is_parked_until_its_target_is_deleted(replicas: Replicas) -> None:
+    declare(replicas, "dead", 1)
+    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_routing_key="dead")
+    replicas.publish("dead")
+    expire_one(replicas)
+    assert (replicas.counts("q"), replicas.stats("q").counters.removed) == ((0, 0, 1), {})
+    assert replicas.apply(DeleteQueue(replicas.root, "dead")) == Done()
+    replicas.tick()
+    assert (replicas.counts("q"), replicas.stats("q").counters.removed) == ((0, 0, 0), {"unroutable": 1})
+
+
+def test_a_cycle_is_not_counted_as_unroutable(replicas: Replicas) -> None:
+    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_routing_key="q")
+    expire_one(replicas)
+    assert replicas.stats("q").counters.removed == {"cycle": 1}
+
+
+@pytest.mark.parametrize("drops", [True, False])
+def test_a_full_queue_drops_its_oldest_without_a_route_only_with_the_option(replicas: Replicas, drops: bool) -> None:
+    declare(replicas, "q", 1, drops=drops, overflow="drop_oldest", dead_letter_exchange="missing")
+    first = replicas.publish("q")
+    assert isinstance(replicas.apply(batch(replicas.root, ("q", b"body"))), Enqueued if drops else Rejected)
+    assert replicas.counts("q") == (1, 0, 0)
+    assert replicas.stats("q").counters.removed == ({"unroutable": 1} if drops else {})
+    assert (replicas.fetch(replicas.root, "q") != first) == drops
+
+
+def test_ticks_drop_what_was_parked_before_within_their_budget(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
+    options: dict[str, Any] = {"message_ttl_ms": TTL_MS, "dead_letter_exchange": "missing"}
+    declare(replicas, "q", **options)
+    for _ in range(5):
+        expire_one(replicas)
+    policy = QueuePolicy(drop_unroutable_dead_letters=True, **options)
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, policy)) == Done()
+    assert replicas.counts("q") == (0, 0, 5)
+    replicas.apply(Tick())
+    assert replicas.counts("q") == (0, 0, 3)
+    assert replicas.tick() == 2
+    assert (replicas.counts("q"), replicas.stats("q").counters.removed) == ((0, 0, 0), {"unroutable": 5})
+
+
+def test_parked_dead_letters_stay_if_the_queue_no_longer_names_a_target(replicas: Replicas) -> None:
+    declare(replicas, "q", message_ttl_ms=TTL_MS, dead_letter_exchange="missing")
+    expire_one(replicas)
+    policy = QueuePolicy(drop_unroutable_dead_letters=True)
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, policy)) == Done()
+    replicas.apply(Tick())
+    assert replicas.counts("q") == (0, 0, 1)
