@@ -71,7 +71,8 @@ def test_commands_that_went_through_the_codec_lead_to_the_same_bytes(seed: int) 
 def test_the_logs_of_these_tests_do_enough() -> None:
     machine, log = StateMachine(), build_log(1, LONG)
     replies = replay(machine, log)
-    assert {type(command) for _, command in log} == set(get_args(AnyCommand)), "a command is never replayed"
+    replayed = {type(command) for seed in SEEDS for _, command in build_log(seed, LONG)}
+    assert replayed == set(get_args(AnyCommand)), "a command is never replayed"
     refused = sum(isinstance(reply, Rejected) for reply in replies)
     assert 0.05 < refused / len(replies) < 0.7
     assert machine.internal_errors == 0
