@@ -84,6 +84,16 @@ def test_a_connection_ends_15_s_after_the_last_renewal_of_its_own_process(replic
     assert (replicas.machine.has_session(renewed), queues(replicas)) == (False, [])
 
 
+def test_the_consumers_of_a_lapsed_connection_end_with_it_and_count_a_failed_attempt(replicas: Replicas) -> None:
+    login = connect(replicas, "a")
+    replicas.declare("q")
+    replicas.publish("q")
+    assert positions_of(lease(replicas, login, "one"))
+    replicas.tick(limits.SUBSCRIPTION_MS)
+    assert [each.consumer for each in replicas.machine.sessions()] == [replicas.root.consumer]
+    assert [each.delivery_count for each in replicas.machine.peek("q", -1)] == [1]
+
+
 @pytest.mark.parametrize("way", ["closed", "ended", "new password", "user deleted"])
 def test_exclusive_queues_go_with_their_connection_however_it_ends(replicas: Replicas, way: str) -> None:
     replicas.user("ann", "ROOT")

@@ -8,7 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from collections.abc import Iterable
 from heapq import nsmallest
-from itertools import chain
+from itertools import chain, islice
 from typing import Final
 
 from sybline import limits
@@ -275,7 +275,7 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
 
 
 def end_lapsed_connections(state: State) -> None:
-    """End some connections of the member processes that have not renewed theirs (S-13).
+    """End some connections of the member processes that have not renewed theirs, after their consumers (S-13).
 
     Each exclusive queue counts against the budget, but those of one connection always go together.
     """
@@ -286,7 +286,12 @@ def end_lapsed_connections(state: State) -> None:
             break
         ended.append(session)
         left -= max(1, len(state.connection_queues.get(session.consumer, ())))
-    end(state, ended)
+    parents = {session.consumer for session in ended}
+    children = (each for each in state.sessions if each.parent in parents and each.tokens) if ended else ()
+    consumers = list(islice(children, subscriptions.ENDED_PER_TICK_MAX))
+    end(state, consumers, counted=True)  # Like their leases, which expire at the same time (T-5).
+    if len(consumers) < subscriptions.ENDED_PER_TICK_MAX:
+        end(state, ended)
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:

@@ -47,7 +47,7 @@ class Session:
 
     def __init__(self, user: str, consumer: bytes, connection: ConnectionInfo | None, parent: bytes) -> None:
         self.user = user
-        self.parent = parent  # For a consumer of a connection, the session of that connection. Only listings read it.
+        self.parent = parent  # For a consumer of a connection, the session of that connection.
         self.connection = connection  # If it is set, the session lasts as long as its member process renews it (S-13).
         self.consumer = consumer
         self.tokens: dict[bytes, int] = {}  # Maps a token's SHA-256 to its expiry in log time, oldest first.
