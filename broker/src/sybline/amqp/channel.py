@@ -100,7 +100,8 @@ class AmqpChannel:
                     self._start(self._serve(content.target.method))
             elif ids == _ACK_IDS and len(payload) == _ACK.size:
                 _, tag, bits = _ACK.unpack(payload)
-                self._settle("ack", tag, multiple=bits & 1)
+                if bits or self._transaction is not None or not self.consumers.ack(tag):
+                    self._settle("ack", tag, multiple=bits & 1)
             else:
                 self._on_method(decode_method(payload))
         except FAILURES as failure:

@@ -36,7 +36,7 @@ class AmqpConsumer:
         self.is_closed = False  # Its acks have no effect any more.
         self.unacked = 0  # Sent to the client.
         self._unsent: deque[Delivery] = deque()
-        self._verdicts: dict[Verdict, list[PositionRange]] = {}
+        self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
         self.settlements = 0
 
     @property
@@ -66,7 +66,13 @@ class AmqpConsumer:
 
     def note(self, verdict: Verdict, position: int, messages: int = 1) -> None:
         """Record what becomes of messages. `settle` passes it on."""
-        self._verdicts.setdefault(verdict, []).append(PositionRange(position, messages))
+        ranges = self._verdicts.get(verdict)
+        if ranges is None:
+            self._verdicts[verdict] = [[position, position + messages]]
+        elif ranges[-1][1] == position and position % limits.BATCH_MESSAGES_MAX:  # Most clients ack in order.
+            ranges[-1][1] += messages
+        else:
+            ranges.append([position, position + messages])
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
         """Requeue what a cancelled consumer has leased and not sent, and the slice that was `taken` of it."""
@@ -79,9 +85,10 @@ class AmqpConsumer:
 
     def settle(self) -> None:
         """Pass the recorded verdicts on to the log."""
-        verdicts, self._verdicts = self._verdicts, {}
-        if not verdicts or self.is_closed:
+        noted, self._verdicts = self._verdicts, {}
+        if not noted or self.is_closed:
             return
+        verdicts = {name: [PositionRange(first, end - first) for first, end in each] for name, each in noted.items()}
         acked: Sequence[PositionRange] = verdicts.pop("ack", ())
         self.settlements += 1
         self.consumer.settle(self.settlements, acked, [self._build_command(*each) for each in verdicts.items()])

@@ -152,6 +152,17 @@ class ChannelConsumers:
             owner.note(verdict, position)
             self._unsettled[owner] = None
 
+    def ack(self, tag: int) -> bool:
+        """Like `note`, for the ack of one message, which most acks are. Return False if the tag is unknown."""
+        found = self.tags.unacked.pop(tag, None)
+        if found is None:
+            return False
+        owner, position = found
+        owner.unacked -= 1
+        owner.note("ack", position)
+        self._unsettled[owner] = None
+        return True
+
     def flush(self) -> None:
         """Pass on the acks and nacks, and grant the credit that they free."""
         if not self._unsettled:

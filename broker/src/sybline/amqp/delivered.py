@@ -1,16 +1,14 @@
 """Encodes leased messages as frames, with the headers that RabbitMQ adds to redeliveries and dead letters."""
 
-import struct
-from collections.abc import Callable
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import FieldTable, Timestamp, encode_name, encode_table, split_table
-from sybline.amqp_codec.frames import append_message
+from sybline.amqp_codec.frames import append_deliveries
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.api.delivery_columns import Columns
@@ -24,8 +22,6 @@ _DELIVER: Final = IDS[methods.BasicDeliver]
 _GET_OK: Final = IDS[methods.BasicGetOk]
 _REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
 _COUNT_MAX: Final = (1 << 32) - 1
-_pack_tag: Final[Callable[[int, bool], bytes]] = struct.Struct(">Q?").pack
-Chunks: TypeAlias = list[bytes | memoryview]
 
 
 def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, columns: Columns) -> bytes:
@@ -33,28 +29,26 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     head, tail = _DELIVER + owner.encoded_tag, b""
     if owner.consumer.is_poller:
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.queue) or 0, _COUNT_MAX).to_bytes(4)
-    chunks: Chunks = []
+    chunks: list[bytes | memoryview] = []
     sets, frame_bytes_max = list(columns.headers), client.wire.frame_bytes_max
-    rows = zip(columns.positions, columns.counts, columns.sizes, columns.bodies, columns.deliveries, strict=True)
-    for row, (first, count, size, bodies, delivery) in enumerate(rows):
+    rows = zip(columns.positions, columns.counts, columns.bodies, columns.deliveries, strict=True)
+    for row, (first, count, bodies, delivery) in enumerate(rows):
         label, earlier = columns.labels[row], delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), read_properties(sets[columns.header_numbers[row]])
         facts = columns.facts.get(delivery.position)
         if facts is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
             properties = _amend(properties, label.priority, counted, facts, route, wall_time(client.context.parts))
-        address = _encode_route((facts is not None and facts.route) or route) + tail
-        for number in range(count):
-            tags.last += 1
-            if not owner.no_ack:
-                tags.unacked[tags.last] = owner, first + number
-            method = head + _pack_tag(tags.last, earlier > 0) + address
-            body = bodies[number * size : (number + 1) * size]
-            append_message(chunks, channel, method, properties, body, frame_bytes_max)
+        rest = (b"\1" if earlier else b"\0") + _encode_route((facts is not None and facts.route) or route) + tail
+        numbers = range(tags.last + 1, tags.last + 1 + count)
+        tags.last += count
+        append_deliveries(chunks, channel, (head, numbers, rest), properties, bodies, frame_bytes_max)
         if owner.no_ack:
             owner.note("ack", first, count)
         else:
             owner.unacked += count
+            for tag in numbers:
+                tags.unacked[tag] = owner, first + tag - numbers.start
     return b"".join(chunks)
 
 

@@ -12,6 +12,7 @@ FRAME_BYTES_MIN: Final = 4096  # The smallest limit that peers may agree on.
 CONTENT_HEAD: Final = struct.Struct(">HHQ")  # The class, a weight of 0 and the size of the body.
 BASIC_CLASS: Final = 60
 _END: Final = bytes((FRAME_END,))
+_TAG: Final = struct.Struct(">Q")
 _HEADER_FRAME_HEAD: Final = struct.Struct(">BHIHHQ")
 
 
@@ -21,6 +22,11 @@ def encode_frame(kind: int, channel: int, payload: bytes) -> bytes:
 
 
 HEARTBEAT: Final = encode_frame(HEARTBEAT_FRAME, 0, b"")
+
+
+def _content_header(channel: int, properties: bytes, size: int) -> bytes:
+    head = _HEADER_FRAME_HEAD.pack(HEADER_FRAME, channel, CONTENT_HEAD.size + len(properties), BASIC_CLASS, 0, size)
+    return head + properties + _END
 
 
 def append_message(
@@ -33,11 +39,38 @@ def append_message(
 ) -> None:
     """Append the frames of a message: its encoded method, its content header, and its body in as many as it needs."""
     size, step = len(body), frame_bytes_max - FRAME_OVERHEAD_BYTES
-    header = _HEADER_FRAME_HEAD.pack(HEADER_FRAME, channel, CONTENT_HEAD.size + len(properties), BASIC_CLASS, 0, size)
-    chunks += (FRAME_HEAD.pack(METHOD_FRAME, channel, len(method)), method, _END, header, properties, _END)
-    if 0 < size <= step:
-        chunks += (FRAME_HEAD.pack(BODY_FRAME, channel, size), body, _END)
-        return
+    chunks += (
+        FRAME_HEAD.pack(METHOD_FRAME, channel, len(method)),
+        method,
+        _END,
+        _content_header(channel, properties, size),
+    )
     for start in range(0, size, step):
         part = body[start : start + step]
         chunks += (FRAME_HEAD.pack(BODY_FRAME, channel, len(part)), part, _END)
+
+
+def append_deliveries(
+    chunks: list[bytes | memoryview],
+    channel: int,
+    method: tuple[bytes, range, bytes],
+    properties: bytes,
+    bodies: memoryview,
+    frame_bytes_max: int,
+) -> None:
+    """Append messages that differ only in their delivery tag and in the content of their equally long bodies.
+
+    `method` has the encoded method before the tag, the tags, and the rest of the method.
+    """
+    head, tags, tail = method
+    size = len(bodies) // len(tags)
+    if not 0 < size <= frame_bytes_max - FRAME_OVERHEAD_BYTES:
+        for number, tag in enumerate(tags):
+            body = bodies[number * size : (number + 1) * size]
+            append_message(chunks, channel, head + _TAG.pack(tag) + tail, properties, body, frame_bytes_max)
+        return
+    before = FRAME_HEAD.pack(METHOD_FRAME, channel, len(head) + _TAG.size + len(tail)) + head
+    between = tail + _END + _content_header(channel, properties, size) + FRAME_HEAD.pack(BODY_FRAME, channel, size)
+    start, pack = 0, _TAG.pack
+    for tag in tags:
+        chunks += (before, pack(tag), between, bodies[start : (start := start + size)], _END)
