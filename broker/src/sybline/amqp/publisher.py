@@ -24,7 +24,7 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
 from sybline.errors import NotApplied, Overloaded, SyblineError
 from sybline.state_machine.commands import NO_MARKS, EnqueueFrame, EnqueueRun, Marks
-from sybline.state_machine.headers import NO_HEADERS, join_headers
+from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 
@@ -48,6 +48,23 @@ class _Flight:
         """Take as many messages as one frame can hold."""
         self.messages: list[Published] = []
         self.key_numbers: dict[tuple[str, str], int] = {}
+        if len(waiting) == 1 and waiting[0].marks is NO_MARKS and waiting[0].body:
+            self._take_only(client, waiting.pop())
+        else:
+            self._take_many(client, waiting)
+
+    def _take_only(self, client: Client, message: Published) -> None:
+        """Build the frame of a client that waits for each confirm, as most of a fleet do."""
+        key, exchange = destination = message.target.destination
+        self.messages.append(message)
+        self.key_numbers[destination] = 0
+        self.bytes = held_bytes(message)
+        runs, headers = (EnqueueRun(0, 1, len(message.body)),), shared_headers(message.headers)
+        self.command = EnqueueFrame(
+            client.login, (key,), runs, memoryview(message.body), headers=headers, exchanges=(exchange,)
+        )
+
+    def _take_many(self, client: Client, waiting: deque[Published]) -> None:
         self.bytes = runs_stored = 0
         rows: list[EnqueueRun] = []
         is_marked, target, number, queues = False, None, 0, 0

@@ -166,4 +166,8 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
 def _header_rows(publishes: Sequence[Enqueue]) -> Iterator[tuple[int, bytes]]:
     for each in publishes:
         if messages := sum(run.count for run in each.runs):
-            yield from HeaderRows(each.headers if isinstance(each, EnqueueFrame) else NO_HEADERS).of(0, messages)
+            headers = each.headers if isinstance(each, EnqueueFrame) else NO_HEADERS
+            if len(headers.sets) == 1:
+                yield messages, headers.sets[0]
+            else:
+                yield from HeaderRows(headers).of(0, messages)

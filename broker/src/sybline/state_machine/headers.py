@@ -24,6 +24,14 @@ class HeaderColumns(Stored, frozen=True):
 NO_HEADERS: Final = HeaderColumns()
 
 
+_ONE_ROW: Final = column_bytes(array(NUMBERS, (0,)))
+
+
+def shared_headers(headers: bytes) -> HeaderColumns:
+    """Return the columns of messages that all have the same set."""
+    return HeaderColumns((headers,), _ONE_ROW, _ONE_ROW) if headers else NO_HEADERS
+
+
 def join_headers(rows: Iterable[tuple[int, bytes]]) -> HeaderColumns:
     """Build the columns from (message count, header set) pairs of consecutive messages."""
     places: dict[bytes, int] = {}

@@ -24,12 +24,12 @@ def too_old(version: int) -> str:
     )
 
 
-class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
     """The base of all structures in the log or in a checkpoint. They grow by trailing fields with defaults.
 
     Trailing fields that have their default are not written, so every program of the state's version can read the
     result. An unknown field is an error and is never dropped. Nested structures do not grow; add the field to the outer
-    one.
+    one. They are plain data without cycles, so the garbage collector need not track them.
     """
 
     since: ClassVar[int] = FIRST  # The state version from which this may be written.
