@@ -228,7 +228,8 @@ class AmqpConnection:
     async def _close_with_failure(self, failure: methods.ConnectionClose) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
-                await self.publisher.wait_until_stored()
+                if not self.publisher.has_failed:
+                    await self.publisher.wait_until_stored()
         await self._release(CLOSE_S, is_broken=False)
         self.client.send(0, failure)
         with suppress(TimeoutError):

@@ -8,6 +8,7 @@ from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precon
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp.queues import remove_binding
 from sybline.amqp_codec import arguments, methods
+from sybline.api.admin.visibility import uses_messages
 from sybline.api.validation import check_binding_key, check_exchange_name
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.state_machine import commands
@@ -17,8 +18,7 @@ from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.read_exchanges import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
 
-# Clients declare the exchanges that they use at every start, so any user of messages may learn that one exists.
-_SEEING: Final = (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES)
+_MANAGING: Final = (Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY)
 _DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)
 _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
@@ -30,9 +30,9 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
     check_not_default(name)
     while True:  # It repeats only if another client has created the exchange in between.
         await client.catch_up()
+        _check_visible(client, name)
         found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.machine().declared_exchange(name)
         if found is not None or method.passive:
-            _check_visible(client, name)
             if found is None:
                 raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
             if not method.passive:
@@ -61,10 +61,11 @@ async def check_destination(client: Client, method: methods.BasicPublish) -> Non
 
 
 def _check_visible(client: Client, name: str) -> None:
+    """Clients declare their exchanges at every start, so any user of messages may learn whether one exists."""
     machine, user = client.machine(), client.login.user
     if not machine.has_session(client.login):
         raise client.error(Rejected(Reason.UNAUTHENTICATED))
-    if not (machine.permits(user, Action.CREATE_QUEUE, name) or any(machine.permits(user, each) for each in _SEEING)):
+    if not (uses_messages(machine, user) or any(machine.permits(user, each, name) for each in _MANAGING)):
         raise client.error(forbidden(Action.CREATE_QUEUE, name))
 
 
@@ -131,9 +132,8 @@ async def bind_exchange(client: Client, method: methods.ExchangeBind) -> methods
     """Bind an exchange to another one. An existing binding writes nothing to the log."""
     binding = _read_binding(method)
     await client.catch_up()
-    if client.machine().has_binding(binding):
-        _check_visible(client, binding.destination)
-    else:
+    _check_visible(client, binding.destination)
+    if not client.machine().has_binding(binding):
         await client.execute(commands.AddBinding(client.login, *binding))
     return methods.ExchangeBindOk()
 

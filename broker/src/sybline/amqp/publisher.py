@@ -114,7 +114,7 @@ class AmqpPublisher:
         self._log = client.context.parts.log
         self._waiting: deque[Published] = deque()
         self._is_busy = False  # A frame is in flight, or one has failed.
-        self._is_closed = False
+        self._is_closed = self.has_failed = False
         self._added = self._finished = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()  # With the count that each waits for.
 
@@ -190,7 +190,8 @@ class AmqpPublisher:
             self._report_each(flight, outcome)
         else:
             assert isinstance(outcome, Rejected | SyblineError), outcome
-            self._client.fail(outcome)  # It stays busy, so no later message overtakes these.
+            self.has_failed = True  # It stays busy, so no later message overtakes these.
+            self._client.fail(outcome)
             return
         self._is_busy = False
         self._finished += len(flight.messages)

@@ -12,7 +12,7 @@ from sybline.amqp.declarations import check_equivalent, read_declaration, write_
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
-from sybline.api.admin.visibility import sees_queue
+from sybline.api.admin.visibility import sees_queue, uses_messages
 from sybline.api.declarations import read_options
 from sybline.api.validation import check_binding_key, check_dead_letter_target, check_queue_name, check_routing_key
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
@@ -27,6 +27,7 @@ from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 
 # As in RabbitMQ, only the alarms for disk and memory limit a queue that is declared without limits.
 _UNLIMITED: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
+_REPLY_PREFIXES: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
@@ -68,6 +69,7 @@ class QueueMethods:
         while True:  # It repeats only if another client has created the queue in between.
             consumers = await self._count_consumers(name)
             queue = self._machine().queue(name)
+            self._check_visible(name, queue)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None or method.passive or is_reply_queue:
@@ -109,7 +111,6 @@ class QueueMethods:
 
     async def _redeclare(self, name: str, queue: QueueStats | None, method: methods.QueueDeclare) -> None:
         client = self._client
-        self._check_visible(name, queue)
         if queue is None:
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, name))
         client.check_not_foreign(name)
@@ -122,12 +123,14 @@ class QueueMethods:
             await client.propose(commands.DeclareQueue(client.login, name, key, *config, queue.policy, declaration))
 
     def _check_visible(self, name: str, queue: QueueStats | None) -> None:
-        """Check that the user may manage the queue, read it or publish to it, before revealing that it exists (A-2)."""
+        """Check that the user has some permission on the queue, before revealing whether it exists (A-2)."""
         machine, login = self._machine(), self._client.login
         if not machine.has_session(login):
             raise self._client.error(Rejected(Reason.UNAUTHENTICATED))
         keys = (name,) if queue is None or not queue.keys else queue.keys
-        if sees_queue(machine, login.user, name) or machine.may_declare_reply_queue(login.user, name):
+        if sees_queue(machine, login.user, name) or machine.permits(login.user, Action.ADD_ROUTING_KEY, name):
+            return
+        if name.startswith(_REPLY_PREFIXES) and uses_messages(machine, login.user):  # Nobody can guess these (F-12).
             return
         if not any(machine.permits(login.user, Action.SUBMIT_BATCHED_MESSAGES, key) for key in keys):
             raise self._client.error(forbidden(Action.CREATE_QUEUE, name))

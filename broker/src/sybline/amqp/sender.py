@@ -48,7 +48,8 @@ class Sender:
 
     async def reserve(self, size: int) -> Reservation:
         """Wait for the memory to send a large message (Z-7). Its lease is renewed meanwhile, up to the ack timeout."""
-        sending, session = self._client.context.parts.in_flight.sending, self._client.login.consumer
+        # A busy worker reads nothing for a while. By user, all of an application's workers hold at most half.
+        sending, user = self._client.context.parts.in_flight.sending, self._client.login.user.encode()
         while True:
             with suppress(Overloaded):
-                return await sending.reserve(session, size, within_s=DISK_S)
+                return await sending.reserve(user, size, within_s=DISK_S)

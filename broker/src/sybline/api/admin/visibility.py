@@ -14,6 +14,11 @@ def manages(machine: StateMachine, user: str, name: str) -> bool:
     return any(machine.permits(user, action, name) for action in _MANAGING)
 
 
+def uses_messages(machine: StateMachine, user: str) -> bool:
+    """Return whether a user may publish or consume anything."""
+    return any(machine.permits(user, action) for action in (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES))
+
+
 def sees_queue(machine: StateMachine, user: str, queue: str) -> bool:
     """Return whether a user may see a queue."""
     return manages(machine, user, queue) or any(machine.permits(user, action, queue) for action in _USING)
