@@ -34,7 +34,6 @@ class AmqpConsumer:
         self.counts_deliveries = counts_deliveries  # Redeliveries get the header x-delivery-count.
         self.is_cancelled = False  # It gets no more messages, and may still ack those that it has.
         self.is_closed = False  # Its acks have no effect any more.
-        self.unacked = 0  # Sent to the client.
         self._unsent: deque[Delivery] = deque()
         self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
         self.settlements = 0
@@ -43,16 +42,22 @@ class AmqpConsumer:
     def has_unsent(self) -> bool:
         return bool(self._unsent) or self.consumer.has_lease
 
-    def take_slice(self, messages: int) -> list[Delivery]:
-        """Remove and return up to this many unsent messages, and fewer if they are large."""
+    def refill(self) -> None:
+        """Grant the credit that the prefetch leaves."""
+        consumer = self.consumer
+        if added := self.prefetch - consumer.unacked - consumer.credit:
+            consumer.add_credit(added)
+
+    def take_slice(self) -> list[Delivery]:
+        """Remove and return as many unsent messages as fit a slice, and at least one if there is any."""
         unsent, room = self._unsent, _SLICE_BYTES
         if not unsent:
             unsent += self.consumer.take_lease()
         taken: list[Delivery] = []
-        while unsent and messages > 0:
+        while unsent:
             first = unsent[0]
             size = average_size(first.size_bytes) + ITEM_OVERHEAD_BYTES
-            count = min(first.count, messages, room // size if taken else max(1, room // size))
+            count = min(first.count, room // size if taken else max(1, room // size))
             if count <= 0:
                 break
             if count == first.count:
@@ -60,7 +65,6 @@ class AmqpConsumer:
             else:
                 taken.append(structs.replace(first, count=count))
                 unsent[0] = structs.replace(first, position=first.position + count, count=first.count - count)
-            messages -= count
             room -= count * size
         return taken
 

@@ -17,6 +17,7 @@ from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.streams.consume import DISK_S
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
+from sybline.delivery.shared_credit import SharedCredit
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 
 # The channel closes a minute before a lease reaches its longest life (L-5), so no lease ends behind an open tag.
@@ -39,7 +40,7 @@ class ChannelConsumers:
         self.pollers: dict[str, AmqpConsumer] = {}  # By queue.
         self.ack_timeout_s = _ACK_TIMEOUT_S
         self.has_timed_out = False
-        self._shared_prefetch = 0
+        self.shared_prefetch = SharedCredit()  # Of all consumers that ack.
         # Every consumer that is not closed, cancelled ones too, with the callback for the deletion of its queue.
         self._open: dict[AmqpConsumer, Callable[[], None]] = {}
         self._unsettled: dict[AmqpConsumer, None] = {}  # Those with verdicts that are not passed on.
@@ -56,36 +57,13 @@ class ChannelConsumers:
             self.pollers[consumer.queue] = owner
             return
         self.active[owner.tag] = owner
+        if not owner.no_ack:
+            consumer.share_credit(self.shared_prefetch)
         call, holder = self._client.new_call(), consumer.holder.consumer
         self._context.directory.stream_opened(call, consumer.queue, holder, partial(self._prefetch_of, owner))
 
-    # --- prefetch ---
-    def share_prefetch(self, messages: int) -> None:
-        """Limit the unacked messages of all consumers together. 0 means no such limit."""
-        self._shared_prefetch = messages
-        self._refill_all()
-
     def _prefetch_of(self, owner: AmqpConsumer) -> int:
-        return min(owner.prefetch, self._shared_prefetch or owner.prefetch)
-
-    def _limited(self) -> list[AmqpConsumer]:
-        return [each for each in self._open if not (each.no_ack or each.consumer.is_poller)]
-
-    def refill(self, owner: AmqpConsumer) -> None:
-        """Give a consumer the credit that its prefetch leaves."""
-        consumer = owner.consumer
-        room = owner.prefetch - consumer.unacked
-        if self._shared_prefetch and not owner.no_ack:
-            room = min(room, self._shared_prefetch - sum([each.consumer.unacked for each in self._limited()]))
-        if room != consumer.credit:
-            consumer.add_credit(room - consumer.credit)
-
-    def _refill_all(self) -> None:
-        """Offer the shared room to every consumer. Those that lease too much together send it later."""
-        for owner in self.active.values():
-            self.refill(owner)
-            if owner.has_unsent:
-                self._sender.offer(owner, self._send_slice)
+        return min(owner.prefetch, self.shared_prefetch.limit or owner.prefetch)
 
     # --- deliveries ---
     def on_change(self, owner: AmqpConsumer) -> None:
@@ -101,17 +79,10 @@ class ChannelConsumers:
             self._changed.set_result(None)
 
     async def _send_slice(self, owner: AmqpConsumer) -> None:
-        if owner.is_cancelled or self.is_stopped:
-            return
-        is_shared, room = self._shared_prefetch and not owner.no_ack, limits.AMQP_PREFETCH_MAX
-        if is_shared:
-            room = self._shared_prefetch - sum([each.unacked for each in self._limited()])
-        if not (deliveries := owner.take_slice(room)):
+        if owner.is_cancelled or self.is_stopped or not (deliveries := owner.take_slice()):
             return
         await self.send(owner, deliveries)
-        if is_shared:
-            self._refill_all()
-        elif owner.has_unsent:
+        if owner.has_unsent:
             self._sender.offer(owner, self._send_slice)
 
     async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
@@ -141,14 +112,13 @@ class ChannelConsumers:
         owner.consumer.sent(0, sum([each.count for each in deliveries]) - sent)
         if owner.no_ack:
             owner.settle()
-            self.refill(owner)
+            owner.refill()
         return sent
 
     # --- acks ---
     def note(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:
         """Record what becomes of messages that were taken from `tags`. `flush` passes it on."""
         for _, (owner, position) in taken:
-            owner.unacked -= 1
             owner.note(verdict, position)
             self._unsettled[owner] = None
 
@@ -158,7 +128,6 @@ class ChannelConsumers:
         if found is None:
             return False
         owner, position = found
-        owner.unacked -= 1
         owner.note("ack", position)
         self._unsettled[owner] = None
         return True
@@ -169,11 +138,8 @@ class ChannelConsumers:
             return
         for owner in self._unsettled:
             owner.settle()
-            if not (owner.is_cancelled or self._shared_prefetch):
-                self.refill(owner)
+            owner.refill()
         self._unsettled.clear()
-        if self._shared_prefetch:
-            self._refill_all()
 
     async def wait_until_settled(self) -> None:
         """Return once the acks and nacks so far are committed, or have failed."""
@@ -266,8 +232,6 @@ class ChannelConsumers:
         self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
         if self._changed is not None and not self._changed.done():
             self._changed.set_result(None)
-        if self._shared_prefetch:
-            self._refill_all()
         return closed
 
     def stop(self) -> None:

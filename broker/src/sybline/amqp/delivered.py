@@ -46,7 +46,6 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         if owner.no_ack:
             owner.note("ack", first, count)
         else:
-            owner.unacked += count
             for tag in numbers:
                 tags.unacked[tag] = owner, first + tag - numbers.start
     return b"".join(chunks)

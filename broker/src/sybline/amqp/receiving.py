@@ -40,7 +40,7 @@ class ReceivingMethods:
             raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "prefetch_size is not supported; use prefetch_count")
         # Of any product but RabbitMQ, kombu expects a limit for the channel that also reaches running consumers.
         if method.is_global or self._client.properties.get("product") == "py-amqp":
-            self._consumers.share_prefetch(method.prefetch_count)
+            self._consumers.shared_prefetch.set_limit(method.prefetch_count)
         else:
             self._prefetch = method.prefetch_count
         return methods.BasicQosOk()
@@ -68,7 +68,7 @@ class ReceivingMethods:
             self._content.reply_queue = queue
         if not method.no_wait:
             self._client.send(self._channel, methods.BasicConsumeOk(tag))
-        consumers.refill(owner)
+        owner.refill()
 
     async def _open(self, queue: str, tag: str, method: methods.BasicConsume) -> AmqpConsumer:
         client = self._client

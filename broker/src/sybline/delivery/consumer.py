@@ -15,6 +15,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -117,6 +118,7 @@ class Consumer:
         self.credit = 0  # Includes the credit that Checkouts in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
         self.unacked = 0
+        self._shared: SharedCredit | None = None
         self._reserved = 0
         self._pace = _Pace(clock)
         self._has_asked = False
@@ -138,7 +140,21 @@ class Consumer:
         self.credit += messages
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
-        self._offer()
+        self.offer()
+
+    def share_credit(self, shared: SharedCredit) -> None:
+        """Keep to a limit together with other consumers, until it is closed."""
+        self._shared = shared
+        shared.add(self)
+
+    @property
+    def used_credit(self) -> int:
+        """Return how many messages it holds or has asked for."""
+        return self.unacked + self._reserved
+
+    def _free_shared_credit(self) -> None:
+        if self._shared is not None:
+            self._shared.on_freed()
 
     @property
     def has_lease(self) -> bool:
@@ -170,7 +186,7 @@ class Consumer:
             return ()
         deliveries = self._leases.popleft()
         self._is_sending = True
-        self._offer()
+        self.offer()
         return deliveries
 
     def sent(self, body_bytes: int, missing: int) -> None:
@@ -179,8 +195,10 @@ class Consumer:
         if missing or self.credit_bytes is not None:
             self.unacked = max(0, self.unacked - missing)
             self.add_credit(missing, -body_bytes)
+            self._free_shared_credit()
 
-    def _offer(self) -> None:
+    def offer(self) -> None:
+        """Wait for messages, if it can take some."""
         if self.wants_more() and not self._stands_by():
             self._multiplexer.scheduler.offer(self.queue, self)
 
@@ -207,6 +225,8 @@ class Consumer:
             share = max(share, min(available, self._pace.messages_per_lease))
             self._pace.on_ask()
         amount = min(share, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
+        if self._shared is not None and not (amount := self._shared.take(self, amount)):
+            return None
         self._reserved += amount
         self._has_asked = True
         bytes_max = LEASE_BYTES if self.credit_bytes is None else min(LEASE_BYTES, self.credit_bytes)
@@ -225,9 +245,7 @@ class Consumer:
                 self._has_session = True
                 self._leases.append(outcome.deliveries)
             else:
-                self._offer()
-                if not self.is_draining:
-                    return
+                self.offer()
         elif isinstance(outcome, NoLeader | Overloaded):
             self._is_paused = True
             asyncio.get_running_loop().call_later(RETRY_S, self._resume)
@@ -235,11 +253,13 @@ class Consumer:
             self.drain()  # It has lost its subscription. The client's next consumer subscribes again.
         else:
             self._fail(outcome)
-        self._on_change()
+        self._free_shared_credit()  # It may have got fewer messages than it asked for.
+        if type(outcome) is not CheckedOut or outcome.deliveries or self.is_draining:
+            self._on_change()
 
     def _resume(self) -> None:
         self._is_paused = False
-        self._offer()
+        self.offer()
 
     def check_access(self) -> bool:
         """Return whether the client's session is valid and may consume. If not, drain the consumer."""
@@ -266,6 +286,7 @@ class Consumer:
         self.unacked = max(0, self.unacked - messages)
         if not self.unacked:
             self._pace.on_idle()
+        self._free_shared_credit()
         if not self._has_session:  # It has never held a message.
             self.too_late += messages
             self.settled_tag = tag
@@ -350,6 +371,8 @@ class Consumer:
     def close(self, on_closed: OnOutcome, *, is_broken: bool) -> None:
         """Commit the pending acks and requeue the other messages. Only `Consumers.close` calls this."""
         self.stop_leasing()
+        if self._shared is not None:
+            self._shared.remove(self)
         self._submit_settlement()
         if self._has_session or self._has_asked:
             self._multiplexer.submit(CloseSession(self.holder, is_broken), on_closed, weight=self.unacked)

@@ -123,6 +123,8 @@ class LeaseScheduler:
         """Ask the taker when messages are available, until it wants no more or is withdrawn."""
         demand = self._demand_for(queue)
         demand.takers[taker] = None
+        if queue in self._due:  # Queues are served in the order of the offers, so takers that share credit take turns.
+            self._due[queue] = self._due.pop(queue)
         self._check(demand, self._machine())
 
     def stand_by(self, queue: str, consumer: bytes, taker: Taker | None) -> None:

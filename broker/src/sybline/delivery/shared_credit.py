@@ -1,0 +1,56 @@
+"""A limit on the messages that several consumers hold together, such as those of one AMQP channel."""
+
+from collections import OrderedDict
+from typing import Protocol
+
+
+class Sharer(Protocol):
+    """A consumer that shares credit."""
+
+    @property
+    def used_credit(self) -> int:
+        """Return how many messages it holds or has asked for."""
+
+    def offer(self) -> None:
+        """Wait for messages, if it can take some."""
+
+
+class SharedCredit:
+    """It is checked when a consumer asks for a lease, so no message is leased that would have to wait for room."""
+
+    def __init__(self) -> None:
+        self.limit = 0  # 0 means none.
+        self._sharers: OrderedDict[Sharer, None] = OrderedDict()  # The one whose turn is next comes first.
+        self._is_exhausted = False  # A consumer has found no room, and so has stopped waiting.
+
+    def set_limit(self, messages: int) -> None:
+        """Change the limit. Consumers keep what they hold."""
+        self.limit = messages
+        self.on_freed()
+
+    def add(self, sharer: Sharer) -> None:
+        self._sharers[sharer] = None
+
+    def remove(self, sharer: Sharer) -> None:
+        del self._sharers[sharer]
+        self.on_freed()
+
+    def take(self, sharer: Sharer, wanted: int) -> int:
+        """Return how many messages a consumer may ask for. If any, it moves to the end of the line."""
+        if not self.limit:
+            return wanted
+        if self._is_exhausted or (room := self._room()) <= 0:
+            self._is_exhausted = True
+            return 0
+        self._sharers.move_to_end(sharer)
+        return min(wanted, room)
+
+    def _room(self) -> int:
+        return self.limit - sum([each.used_credit for each in self._sharers])
+
+    def on_freed(self) -> None:
+        """Offer the consumers again, in turn, if there is room. Call this whenever one may have freed some."""
+        if self._is_exhausted and (not self.limit or self._room() > 0):
+            self._is_exhausted = False
+            for each in self._sharers:
+                each.offer()
