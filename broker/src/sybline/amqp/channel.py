@@ -301,8 +301,8 @@ class AmqpChannel:
 
     async def _finish(self) -> None:
         """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
-        await self._publisher.wait_until_stored()
         try:
+            await self._wait_for_earlier()
             for closed in self.release(is_broken=False):
                 await wait_for_cluster(closed)
         except FAILURES as failure:

@@ -22,6 +22,7 @@ from sybline.amqp_codec.frames import HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
+from sybline.errors import DeadlinePassed
 from sybline.state_machine.read import Credential
 
 log = structlog.get_logger(__name__)
@@ -197,7 +198,7 @@ class AmqpConnection:
         write("amqp_connection_closed", address=self.wire.address, user=self.client.login.user, reason=error.text)
         for channel in self.channels.values():
             channel.abandon()
-        self._end(self._close_with_failure(self._failure))
+        self._end(self._close_with_failure(self._failure, is_broken=not self.wire.is_open))
 
     def on_lost(self) -> None:
         """Store what the client has sent, and requeue its messages as after a crash (T-5)."""
@@ -225,12 +226,13 @@ class AmqpConnection:
         await self._finish_work(limits.CALL_DEADLINE_S_MAX)
         await self._release(CLOSE_S, is_broken=True)
 
-    async def _close_with_failure(self, failure: methods.ConnectionClose) -> None:
+    async def _close_with_failure(self, failure: methods.ConnectionClose, *, is_broken: bool) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
                 if not self.publisher.has_failed:
                     await self.publisher.wait_until_stored()
-        await self._release(CLOSE_S, is_broken=False)
+                await self._wait_until_settled()
+        await self._release(CLOSE_S, is_broken=is_broken)
         self.client.send(0, failure)
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
@@ -245,9 +247,15 @@ class AmqpConnection:
                 while tasks := [each.task for each in self.channels.values() if each.task is not None]:
                     await asyncio.wait(tasks)
                     await self.publisher.wait_until_stored()
-        except TimeoutError:
+                await self._wait_until_settled()
+        except (TimeoutError, DeadlinePassed):
             return False
         return True
+
+    async def _wait_until_settled(self) -> None:
+        """Wait for the acks. One that is being retried would be lost if its consumer closed first."""
+        for channel in list(self.channels.values()):
+            await channel.consumers.wait_until_settled()
 
     async def _release(self, within_s: float, *, is_broken: bool) -> None:
         """Requeue the unacked messages and delete the exclusive queues, before the client learns of the end."""

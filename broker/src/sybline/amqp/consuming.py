@@ -75,8 +75,7 @@ class ChannelConsumers:
             asyncio.get_running_loop().call_soon(self._review, owner)
         elif consumer.has_lease:
             self._sender.offer(owner, self._send_slice)
-        if self._changed is not None and not self._changed.done():
-            self._changed.set_result(None)
+        self._notify()
 
     async def _send_slice(self, owner: AmqpConsumer) -> None:
         if owner.is_cancelled or self.is_stopped or not (deliveries := owner.take_slice()):
@@ -142,7 +141,7 @@ class ChannelConsumers:
         self._unsettled.clear()
 
     async def wait_until_settled(self) -> None:
-        """Return once the acks and nacks so far are committed, or have failed."""
+        """Return once the acks and nacks so far are committed. If that fails, the channel has failed by then."""
         self.flush()
         due = [(each, each.settlements) for each in self._open if not each.consumer.is_settled]
         for owner, tag in due:
@@ -151,8 +150,14 @@ class ChannelConsumers:
                 await self._wait_for_change()
 
     async def _wait_for_change(self) -> None:
-        self._changed = asyncio.get_running_loop().create_future()
+        if self._changed is None:
+            self._changed = asyncio.get_running_loop().create_future()
         await wait_for_cluster(self._changed)
+
+    def _notify(self) -> None:
+        if self._changed is not None:
+            self._changed.set_result(None)
+            self._changed = None
 
     def check_timeout(self, now_s: float) -> None:
         """Close the channel if a message is unacked for too long. Call this periodically."""
@@ -164,7 +169,7 @@ class ChannelConsumers:
     # --- the end ---
     def _review(self, owner: AmqpConsumer) -> None:
         """Handle a consumer that has failed, has lost its queue, or was cancelled."""
-        if owner.is_closed or self.is_stopped:
+        if owner.is_closed:
             return
         consumer, machine = owner.consumer, self._client.machine()
         failure = consumer.failure
@@ -199,7 +204,7 @@ class ChannelConsumers:
         self._context.directory.stream_closed(consumer.queue, consumer.holder.consumer)
         if notifies:
             self._context.gate.consumers.unsubscribe(consumer, _leave_to_renewal)
-            if self._client.supports("consumer_cancel_notify"):
+            if self._client.supports("consumer_cancel_notify") and not self.is_stopped:
                 self._client.send(self._channel, methods.BasicCancel(owner.tag, no_wait=True))
 
     async def cancel(self, owner: AmqpConsumer) -> None:
@@ -230,8 +235,7 @@ class ChannelConsumers:
         owner.is_closed = True
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
-        if self._changed is not None and not self._changed.done():
-            self._changed.set_result(None)
+        self._notify()
         return closed
 
     def stop(self) -> None:
