@@ -20,6 +20,7 @@ from sybline.amqp.wire import Wire
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.api.backpressure import find_publish_blocker
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
@@ -223,6 +224,11 @@ class AmqpConnection:
         await self._hang_up()
 
     async def _close_after_loss(self) -> None:
+        if find_publish_blocker(self._context.parts.log) is not None:
+            # Its publishes may wait for a minute, and other consumers must not wait for its messages that long.
+            for channel in self.channels.values():
+                if channel.task is None:
+                    channel.release(is_broken=True)
         await self._finish_work(limits.CALL_DEADLINE_S_MAX)
         await self._release(CLOSE_S, is_broken=True)
 

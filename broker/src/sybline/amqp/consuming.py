@@ -20,7 +20,8 @@ from sybline.delivery.multiplexer import resolve
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 
-# The channel closes a minute before a lease reaches its longest life (L-5), so no lease ends behind an open tag.
+# A minute less than the longest life of a lease (L-5). So no lease ends behind an open tag, unless its message has
+# waited longer than that for a client that does not read.
 _ACK_TIMEOUT_S: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
 _LOST_QUEUE: Final = (Reason.QUEUE_NOT_FOUND, Reason.QUEUE_LOCKED)
 
@@ -53,6 +54,10 @@ class ChannelConsumers:
         consumer = owner.consumer
         self._open[owner] = watcher = partial(self._review, owner)
         self._context.queue_watchers.setdefault((consumer.queue, owner.queue_number), set()).add(watcher)
+        if self._client.machine().queue_number(consumer.queue) != owner.queue_number:  # It was deleted meanwhile.
+            consumer.drain()
+        if self.is_stopped:  # The method was in the backlog of a closing channel.
+            consumer.stop_leasing()
         if consumer.is_poller:
             self.pollers[consumer.queue] = owner
             return
@@ -88,6 +93,9 @@ class ChannelConsumers:
         """Read and write messages, and return how many still existed."""
         size = body_bytes_of(deliveries)
         if size <= LARGE_BYTES:
+            writable = self._client.wire.writable
+            while not writable.is_set():  # The gets of other channels may have filled the socket.
+                await writable.wait()
             return await self._write(owner, deliveries)
         reservation = await self._sender.reserve(size)
         try:
