@@ -96,21 +96,26 @@ class Site:
 
 @asynccontextmanager
 async def serving_rest(*, capacity: int = 100) -> AsyncIterator[Site]:
-    async with serving_api(body_bytes_max=BODY_BYTES_MAX) as api:
-        rest = RestApi(
-            api.server.dispatch,
-            origins=["*"],
-            request_bytes_max=api.server.request_bytes_max,
-            more=definition_routes,
-            describe_more=describe_definitions,
-        )
-        app = build_app(metrics=Metrics(), health=Health(), more=rest.mount(), error_handlers=ERROR_HANDLERS)
-        server = HttpServer(app, HOST, 0, capacity=capacity)
-        rest.requests.open()
-        await server.start()
-        made = Site(server.port, api, rest, server)
-        try:
-            await made.log_in()
-            yield made
-        finally:
-            await server.stop()
+    async with serving_api(body_bytes_max=BODY_BYTES_MAX) as api, serving_rest_of(api, capacity=capacity) as made:
+        yield made
+
+
+@asynccontextmanager
+async def serving_rest_of(api: Api, *, capacity: int = 100) -> AsyncIterator[Site]:
+    rest = RestApi(
+        api.server.dispatch,
+        origins=["*"],
+        request_bytes_max=api.server.request_bytes_max,
+        more=definition_routes,
+        describe_more=describe_definitions,
+    )
+    app = build_app(metrics=Metrics(), health=Health(), more=rest.mount(), error_handlers=ERROR_HANDLERS)
+    server = HttpServer(app, HOST, 0, capacity=capacity)
+    rest.requests.open()
+    await server.start()
+    made = Site(server.port, api, rest, server)
+    try:
+        await made.log_in()
+        yield made
+    finally:
+        await server.stop()

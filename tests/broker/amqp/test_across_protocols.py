@@ -1,0 +1,103 @@
+"""Messages between AMQP, the Python client and REST, and the example in the manual."""
+
+import asyncio
+import base64
+import re
+from datetime import UTC, datetime
+
+import pytest
+
+from sybline.addresses import format_amqp_url
+from tests.broker.amqp.steps import counts, settle, with_queue
+from tests.broker.rest.rest_site import serving_rest_of
+from tests.support.amqp import Amqp
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
+from tests.support.python_client import connect
+from tests.support.waiting import HANG_S
+
+MOMENT = datetime(2026, 1, 2, tzinfo=UTC)
+TEXT_PROPERTIES = ("content_type", "content_encoding", "correlation_id", "reply_to", "message_id", "app_id")
+PROPERTIES = {**{name: f"my {name}" for name in TEXT_PROPERTIES}, "message_type": "order", "timestamp": MOMENT}
+AS_HEADERS = {
+    **{name.replace("_", "-"): f"my {name}" for name in TEXT_PROPERTIES},
+    "type": "order",
+    "timestamp": str(int(MOMENT.timestamp())),
+}
+TABLE = {"text": "größe", "binary": bytearray(b"\xff\0"), "number": 7, "nested": {"list": [1, True, None]}}
+TABLE_AS_TEXTS = {"text": "größe", "number": "7", "nested": '{"list": [1, true, null]}'}
+
+
+async def test_the_python_client_gets_properties_as_headers(amqp: Amqp) -> None:
+    channel = await with_queue(amqp, arguments={"x-max-priority": 5})
+    channel.publish("q", b"plain")
+    channel.publish("q", b"urgent", headers=TABLE, user_id=ADMIN, priority=3, **PROPERTIES)
+    await settle(channel)
+    async with connect(amqp.api) as broker, broker.consume("q") as consumer:
+        urgent, plain = await consumer.receive(HANG_S), await consumer.receive(HANG_S)
+        assert (urgent.body, urgent.priority, plain.body, dict(plain.headers)) == (b"urgent", 3, b"plain", {})
+        assert dict(urgent.headers) == {**AS_HEADERS, **TABLE_AS_TEXTS, "binary": b"\xff\0", "user-id": ADMIN}
+
+
+async def test_headers_of_the_python_client_become_properties_except_the_user_id(amqp: Amqp) -> None:
+    channel = await with_queue(amqp, arguments={"x-max-priority": 5})
+    async with connect(amqp.api) as broker:
+        await broker.publish("q", b"1", {**AS_HEADERS, "user-id": "root", "binary": b"\xff\0"}, priority=3)
+    message = await channel.call("basic.get", queue="q")
+    headers = {"user-id": "root", "binary": b"\xff\0"}
+    assert (message.body, message.properties) == (b"1", {**PROPERTIES, "priority": 3, "headers": headers})
+    assert (message["exchange"], message["routing_key"]) == ("", "q")
+
+
+async def test_a_header_that_amqp_cannot_hold_as_a_property_still_arrives(amqp: Amqp) -> None:
+    channel, headers = await with_queue(amqp), {"message-id": "m" * 256, "timestamp": "yesterday"}
+    async with connect(amqp.api) as broker:
+        await broker.publish("q", b"1", headers)
+    assert (await channel.call("basic.get", queue="q")).properties == {"headers": headers}
+
+
+async def test_rest_and_amqp_exchange_messages_with_headers(amqp: Amqp) -> None:
+    channel = await with_queue(amqp)
+    channel.publish("q", b"to REST", headers=TABLE, **PROPERTIES)
+    await settle(channel)
+    async with serving_rest_of(amqp.api) as site:
+        [fetched] = (await site.ask("POST", "/Messaging/FetchMessages", {"queue": "q"})).data["messages"]
+        assert base64.b64decode(fetched["body"]) == b"to REST"
+        assert fetched["headers"] == {"texts": AS_HEADERS | TABLE_AS_TEXTS, "data": {"binary": "/wA="}}
+        echo = {"routing_key": "q", "body": fetched["body"], "headers": fetched["headers"]}
+        assert (await site.ask("POST", "/Messaging/PublishMessage", echo)).status == 200
+    message = await channel.call("basic.get", queue="q")
+    assert message.body == b"to REST"
+    assert message.properties == {**PROPERTIES, "headers": {**TABLE_AS_TEXTS, "binary": b"\xff\0"}}
+
+
+async def test_an_amqp_consumer_replies_to_a_request_of_the_python_client(amqp: Amqp) -> None:
+    channel = await with_queue(amqp)
+    await channel.call("basic.consume", queue="q", no_ack=True)
+    async with connect(amqp.api) as broker:
+        requesting = asyncio.create_task(broker.request("q", b"ping", timeout=HANG_S))
+        asked = (await channel.receive()).properties
+        channel.publish(asked["reply_to"], b"pong", correlation_id=asked["correlation_id"])
+        assert (await requesting).body == b"pong"
+
+
+@pytest.mark.parametrize("is_direct", [False, True], ids=["server-named", "direct reply-to"])
+async def test_the_python_client_replies_to_an_amqp_request(amqp: Amqp, is_direct: bool) -> None:
+    channel = await with_queue(amqp)
+    queue = "amq.rabbitmq.reply-to" if is_direct else (await channel.call("queue.declare", exclusive=True))["queue"]
+    await channel.call("basic.consume", queue=queue, no_ack=True)
+    channel.publish("q", b"ping", reply_to=queue, correlation_id="7")
+    async with connect(amqp.api) as broker, broker.consume("q") as consumer:
+        await (await consumer.receive(HANG_S)).reply(b"pong")
+    reply = await channel.receive()
+    assert (reply.body, reply.properties["correlation_id"]) == (b"pong", "7")
+
+
+@pytest.mark.slow
+async def test_the_example_in_the_manual_runs(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/amqp.md").read_text(encoding="utf-8"), flags=re.DOTALL)
+    url = format_amqp_url(f"127.0.0.1:{amqp.server.port}", ADMIN, ADMIN_PASSWORD, has_tls=False)
+    monkeypatch.setenv("AMQP_URL", url)
+    await asyncio.to_thread(exec, example, {})
+    assert (capsys.readouterr().out, counts(amqp, "orders")) == ("b'hello'\n", (0, 0))

@@ -1,0 +1,88 @@
+"""Transactions: nothing happens before the commit, and acks never without their messages."""
+
+import pytest
+
+from sybline.errors import DeadlinePassed
+from sybline.state_machine.commands import Ack, EnqueueFrame
+from tests.broker.amqp.steps import counts, drain, ending, fill, ping, proposed, settle, until, with_queue
+from tests.support.amqp import Amqp, Channel
+
+
+async def forwarding(member: Amqp, **declared: object) -> Channel:
+    """Return a channel whose open transaction acks the message of "q" and publishes two to "out"."""
+    channel = await with_queue(member, b"in")
+    await fill(channel, "out", **declared)
+    await channel.call("tx.select")
+    await channel.call("basic.get", queue="q")
+    channel.send("basic.ack", delivery_tag=1)
+    channel.publish("out", b"1")
+    channel.publish("out", b"2")
+    await settle(channel)
+    member.api.log.proposed.clear()
+    return channel
+
+
+async def test_a_commit_stores_the_messages_then_the_acks_and_only_then_replies(member: Amqp) -> None:
+    channel = await forwarding(member)
+    assert (counts(member), counts(member, "out")) == ((0, 1), (0, 0))
+    member.api.log.released.clear()
+    channel.send("tx.commit")
+    await until(lambda: proposed(member, EnqueueFrame))
+    await ping(channel)
+    assert (list(channel.inbox), proposed(member, Ack)) == ([], [])
+    member.api.log.released.set()
+    assert ((await channel.receive()).name, counts(member)) == ("tx.commitok", (0, 0))
+    assert await drain(channel, "out") == [b"1", b"2"]
+
+
+async def test_a_rollback_drops_the_messages_and_leaves_the_acked_one_unacked(member: Amqp) -> None:
+    channel = await forwarding(member)
+    await channel.call("tx.rollback")
+    await channel.call("tx.commit")
+    assert (counts(member), counts(member, "out")) == ((0, 1), (0, 0))
+    channel.send("basic.ack", delivery_tag=1, multiple=True)
+    await channel.call("tx.commit")
+    assert counts(member) == (0, 0)
+
+
+async def test_a_close_rolls_back(member: Amqp) -> None:
+    await (await forwarding(member)).close()
+    assert (counts(member), counts(member, "out")) == ((1, 0), (0, 0))
+
+
+async def test_a_full_queue_fails_the_commit_and_nothing_is_acked(member: Amqp) -> None:
+    channel = await forwarding(member, arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
+    assert (ending(await channel.ask("tx.commit")), counts(member)) == (("channel", 406), (1, 0))
+
+
+async def test_a_commit_whose_messages_have_an_unknown_outcome_acks_nothing(member: Amqp) -> None:
+    channel = await forwarding(member)
+    member.api.log.lost_reply = DeadlinePassed("not applied in time")
+    assert (ending(await channel.ask("tx.commit")), proposed(member, Ack)) == (("connection", 320), [])
+
+
+async def test_a_commit_whose_acks_have_an_unknown_outcome_is_not_confirmed(member: Amqp) -> None:
+    channel = await with_queue(member, b"in")
+    await channel.call("tx.select")
+    await channel.call("basic.get", queue="q")
+    channel.send("basic.ack", delivery_tag=1)
+    member.api.log.error = DeadlinePassed("not applied in time")
+    assert ending(await channel.ask("tx.commit")) == ("connection", 320)
+
+
+async def test_a_transaction_that_is_too_large_closes_the_connection(member: Amqp) -> None:
+    channel = await with_queue(member)
+    await channel.call("tx.select")
+    for _ in range(3):
+        channel.publish("q", bytes(member.context.parts.body_bytes_max))
+    assert (ending(await channel.ask("tx.commit")), counts(member)) == (("connection", 506), (0, 0))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("tx.select", "confirm.select"), ("confirm.select", "tx.select"), ("confirm.select", "tx.commit")],
+)
+async def test_confirms_and_transactions_exclude_each_other(member: Amqp, first: str, second: str) -> None:
+    channel = await member.channel()
+    await channel.call(first)
+    assert ending(await channel.ask(second)) == ("channel", 406)
