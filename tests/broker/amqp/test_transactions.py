@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.errors import DeadlinePassed
-from sybline.state_machine.commands import Ack, EnqueueFrame
+from sybline.state_machine.commands import Ack, EnqueueFrame, Subscribe
 from tests.broker.amqp.steps import counts, drain, ending, fill, ping, proposed, settle, until, with_queue
 from tests.support.amqp import Amqp, Channel
 
@@ -68,6 +68,24 @@ async def test_a_commit_whose_acks_have_an_unknown_outcome_is_not_confirmed(memb
     channel.send("basic.ack", delivery_tag=1)
     member.api.log.error = DeadlinePassed("not applied in time")
     assert ending(await channel.ask("tx.commit")) == ("connection", 320)
+
+
+async def test_a_commit_waits_for_the_acks_of_a_consumer_that_an_exclusive_one_has_cancelled(member: Amqp) -> None:
+    channel, log = await with_queue(member, b"1"), member.api.log
+    await channel.call("tx.select")
+    await channel.call("basic.consume", queue="q")
+    await channel.receive()
+    log.apply(Subscribe(member.api.admin, "q", b"at another member", "", is_sole=True))
+    await with_queue(member, b"2")
+    assert (await channel.receive()).name == "basic.cancel"
+    log.released.clear()
+    channel.send("basic.ack", delivery_tag=1)
+    channel.send("tx.commit")
+    await until(lambda: proposed(member, Ack))
+    await ping(channel)
+    assert list(channel.inbox) == []
+    log.released.set()
+    assert ((await channel.receive()).name, counts(member)) == ("tx.commitok", (1, 0))
 
 
 async def test_a_transaction_that_is_too_large_closes_the_connection(member: Amqp) -> None:

@@ -34,6 +34,7 @@ class AmqpConsumer:
         self.counts_deliveries = counts_deliveries  # Redeliveries get the header x-delivery-count.
         self.is_cancelled = False  # It gets no more messages, and may still ack those that it has.
         self.is_closed = False  # Its acks have no effect any more.
+        self.has_failed = False  # Its failure is closing the channel, so nothing waits for its acks.
         self._unsent: deque[Delivery] = deque()
         self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
         self.settlements = 0

@@ -154,7 +154,7 @@ class ChannelConsumers:
         due = [(each, each.settlements) for each in self._open if not each.consumer.is_settled]
         for owner, tag in due:
             self._context.gate.multiplexer.end_linger()
-            while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.consumer.failure):
+            while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.has_failed):
                 await self._wait_for_change()
 
     async def _wait_for_change(self) -> None:
@@ -186,7 +186,9 @@ class ChannelConsumers:
             self._cancel(owner, notifies=True)
             self._close(owner)
         elif failure is not None and not has_lost_queue:
+            owner.has_failed = True
             self._fail(failure)
+            self._notify()
         elif consumer.too_late:
             self._fail(precondition_failed("a message was acked after its lease had ended, and is delivered again"))
         elif not machine.has_session(self._client.login):
