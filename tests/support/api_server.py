@@ -139,7 +139,7 @@ class Api:
 
     def waiting(self, queue: str) -> int:
         """Return how many consumers wait for messages of a queue."""
-        return self.server._gate.multiplexer.scheduler.count_takers(queue)
+        return self.server.gate.multiplexer.scheduler.count_takers(queue)
 
     async def start(self) -> None:
         """Listen, with the first administrator in place."""
