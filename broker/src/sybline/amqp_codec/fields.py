@@ -14,7 +14,7 @@ from sybline import limits
 FieldTable: TypeAlias = dict[str, Any]  # Values are None, bool, int, float, Decimal, str, bytes, lists and tables.
 
 _DECIMAL: Final = struct.Struct(">Bi")
-_FORMATS: Final = {"t": "?", "b": "b", "B": "B", "s": "h", "u": "H", "I": "i", "i": "I", "l": "q", "L": "Q"}
+_FORMATS: Final = {"t": "?", "b": "b", "B": "B", "s": "h", "u": "H", "I": "i", "i": "I", "l": "q", "L": "q"}
 _NUMBERS: Final = {ord(code): struct.Struct(">" + each) for code, each in (_FORMATS | {"f": "f", "d": "d"}).items()}
 _STRING, _BYTES, _TABLE, _ARRAY, _TIME, _SCALED, _VOID = b"SxFATDV"
 

@@ -1,0 +1,94 @@
+"""The translation of a message's headers between gRPC and AMQP, for everything that a publish accepts."""
+
+import json
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from sybline import limits
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties
+from sybline.api.header_sets import amqp_header_set, read_header_set, read_properties
+from sybline.v1 import streams_pb2 as pb
+from tests.amqp_suites.differential import frames
+from tests.support.amqp import Method
+from tests.support.amqp_values import PROPERTIES
+
+SPECIAL = ("content-type", "reply-to", "type", "user-id", "timestamp", "headers", "priority", "expiration")
+NAMES = st.sampled_from([*SPECIAL, "n" * limits.HEADER_NAME_BYTES_MAX]) | st.text(min_size=1, max_size=8)
+TEXTS = st.text(max_size=8).filter(lambda text: text[:1] != "0") | st.sampled_from(
+    ["0", "²", "9" * 19, "9" * 20, "é" * 128, "x" * 255, "x" * 256]
+)
+
+
+def from_amqp(properties: bytes) -> dict[str, str | bytes]:
+    headers = read_header_set(amqp_header_set(properties))
+    assert not headers.texts.keys() & headers.data.keys()
+    return {**headers.texts, **headers.data}
+
+
+def from_table(table: bytes) -> dict[str, str | bytes]:
+    return from_amqp(join_properties({"headers": table}))
+
+
+def to_amqp(values: dict[str, str | bytes]) -> bytes:
+    texts = {name: value for name, value in values.items() if isinstance(value, str)}
+    data = {name: value for name, value in values.items() if name not in texts}
+    return read_properties(pb.Headers(texts=texts, data=data).SerializeToString())
+
+
+def test_a_message_without_properties_stores_nothing() -> None:
+    assert (amqp_header_set(NO_PROPERTIES), read_properties(b""), from_amqp(NO_PROPERTIES)) == (b"", NO_PROPERTIES, {})
+
+
+def test_amqp_values_become_texts_bytes_and_json() -> None:
+    table = {"text": "é", "bytes": bytearray(b"\xff"), "flag": True, "list": [1, None, {"a": Decimal("1.5")}]}
+    time = datetime.fromtimestamp(7, UTC)
+    properties = {"headers": table | {"type": "hidden"}, "message_type": "shown", "timestamp": time, "priority": 1}
+    assert from_amqp(frames.encode_properties(properties)) == {
+        "text": "é",
+        "bytes": b"\xff",
+        "flag": "true",
+        "list": '[1, null, {"a": 1.5}]',
+        "type": "shown",
+        "timestamp": "7",
+    }
+
+
+def test_grpc_headers_become_properties_but_never_the_user_id() -> None:
+    encoded = to_amqp({"content-type": "a/b", "timestamp": "7", "user-id": "admin", "type": b"\xff", "priority": "1"})
+    assert Method("", encoded_properties=encoded).properties == {
+        "content_type": "a/b",
+        "timestamp": datetime.fromtimestamp(7, UTC),
+        "headers": {"user-id": "admin", "type": b"\xff", "priority": "1"},
+    }
+
+
+@pytest.mark.slow
+@given(st.dictionaries(NAMES, TEXTS | st.binary(max_size=4), max_size=4))
+def test_grpc_headers_survive_a_way_through_amqp(values: dict[str, str | bytes]) -> None:
+    assert from_amqp(to_amqp(values)) == values
+
+
+@pytest.mark.slow
+@given(PROPERTIES)
+def test_amqp_properties_keep_their_bytes_and_every_header_is_translated(properties: dict[str, Any]) -> None:
+    encoded = frames.encode_properties(properties)
+    assert read_properties(amqp_header_set(encoded)) == encoded
+    translated = from_amqp(encoded)
+    for name, value in properties.get("headers", {}).items():
+        if name in SPECIAL:
+            continue
+        if isinstance(value, str | bytearray):
+            assert translated[name] == value
+        else:
+            json.loads(translated[name])
+
+
+def test_what_is_not_utf8_is_translated_too() -> None:
+    assert from_amqp(join_properties({"app-id": b"\xff"})) == {"app-id": b"\xff"}
+    assert from_table(encode_table({"\udcff": [b"\xff"]})) == {"\\udcff": '["\\\\xff"]'}
