@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -93,7 +93,7 @@ lock: .venv-tools/.synced  ## resolve the requirements again; versions that stil
 	$(COMPILE) --all-extras --group dev pyproject.toml -o requirements/dev.txt
 	for extra in broker operator; do \
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
-	for group in build lock peers; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
+	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 
 unit: sync  ## tests without processes: unit, property, replay, simulation
 	$(BIN)/pytest -n $(WORKERS) -m "not integration and not kubernetes" --durations=10 $(TESTS)
@@ -130,6 +130,11 @@ test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites
 	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) $(ONLY)
+
+fuzz-amqp: sync .venv-tools/.synced  ## fuzz the AMQP codec and whole connections, in build/fuzz; SECONDS=n for each (default 100), ONLY=codec or connection
+	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
+	for target in $(or $(ONLY),codec connection); do \
+	  PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
 
 # One worker more than there are cores, because these tests wait for processes. `test` does the same with quick tests.
 integration: sync  ## tests with real processes on loopback

@@ -1,0 +1,26 @@
+"""The targets of `make fuzz-amqp` pass with their seeds, and with the inputs that once failed."""
+
+import pytest
+
+from tests.amqp_fuzz import codec_target, connection_target
+from tests.amqp_fuzz.conversations import FLUSH, LEADER, LOGIN, SEPARATOR, WAIT, publish, send
+
+
+def test_the_codec_passes_its_seeds() -> None:
+    for seed in codec_target.list_seeds():
+        codec_target.check(seed)
+
+
+@pytest.mark.slow
+def test_the_seeds_of_connections_pass_and_reach_deliveries() -> None:
+    received = [b"".join(connection_target.check(seed)) for seed in connection_target.list_seeds()]
+    assert not [each for each in received if b"\5\0\x0a\0\x29" not in each]  # connection.open-ok
+    for text in (b"body", b"x-death", b"x-delivery-count", b"NO_ROUTE", b"amq.rabbitmq.reply-to.", b"disk is almost"):
+        assert any(text in each for each in received), text
+
+
+def test_a_connection_that_is_closed_without_a_leader_releases_its_session_and_messages_later() -> None:
+    consuming = [LOGIN, send("queue.declare", queue="q"), *publish(), send("basic.consume", queue="q"), FLUSH]
+    (received,) = connection_target.check(SEPARATOR.join([*consuming, LEADER, WAIT + b"\x14"]))
+    assert b"body" in received
+    assert b"this member has no leader" in received
