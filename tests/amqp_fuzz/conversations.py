@@ -106,6 +106,7 @@ def _list_others() -> Iterator[list[bytes]]:
     ]
     yield [
         *(declare, send("basic.consume", queue=reply_to, no_ack=True), *publish("q", {"reply_to": reply_to})),
+        send("basic.get", queue="q"),
         *(send("queue.declare", exclusive=True, auto_delete=True), send("basic.consume", exclusive=True)),
         *(send("channel.open", 2), send("channel.flow", 2, active=True), send("queue.purge", 2, queue="none"), FLUSH),
         *(send("channel.closeok", 2), send("channel.open", 2)),

@@ -14,6 +14,7 @@ from sybline.queue_options import FIELDS, QueueOptions
 
 DLX, DLK = "x-dead-letter-exchange", "x-dead-letter-routing-key"
 LIMITED = {"overflow": "drop_oldest", "limits_exclude_unacked": True}
+DROPS = {"drop_unroutable_dead_letters": True}
 TRANSLATED = [
     ({}, {}),
     ({"x-unknown": [1], "x-queue-mode": "lazy", "x-queue-type": "quorum", "x-message-ttl": None}, {}),
@@ -29,11 +30,11 @@ TRANSLATED = [
     ({"x-delivery-limit": -1}, {"max_attempts": 0}),
     ({"x-max-priority": 31}, {"max_priority": 31}),
     ({"x-single-active-consumer": True}, {"single_active_consumer": True}),
-    ({DLX: "dead"}, {"dead_letter_exchange": "dead"}),
-    ({DLX: "dead", DLK: "key"}, {"dead_letter_exchange": "dead", "dead_letter_routing_key": "key"}),
-    ({DLX: ""}, {"dead_letter_exchange": BY_QUEUE_NAME}),
-    ({DLX: "", DLK: "key"}, {"dead_letter_routing_key": "key"}),
-    ({DLX: "sybline", DLK: "key"}, {"dead_letter_routing_key": "key"}),
+    ({DLX: "dead"}, {**DROPS, "dead_letter_exchange": "dead"}),
+    ({DLX: "dead", DLK: "key"}, {**DROPS, "dead_letter_exchange": "dead", "dead_letter_routing_key": "key"}),
+    ({DLX: ""}, {**DROPS, "dead_letter_exchange": BY_QUEUE_NAME}),
+    ({DLX: "", DLK: "key"}, {**DROPS, "dead_letter_routing_key": "key"}),
+    ({DLX: "sybline", DLK: "key"}, {**DROPS, "dead_letter_routing_key": "key"}),
 ]
 REFUSED = [
     ("x-message-ttl", -1, "integer from 0"),
