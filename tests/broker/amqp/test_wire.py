@@ -7,7 +7,7 @@ import pytest
 
 from sybline import limits
 from sybline.amqp.errors import AmqpError
-from sybline.amqp.wire import Wire
+from sybline.amqp.wire import AmqpWire
 from tests.amqp_suites.differential.frames import BODY, METHOD, frame
 from tests.support.amqp import HEARTBEAT, PROTOCOL_HEADER, Amqp, header_frame, method_frame
 from tests.support.waiting import HANG_S
@@ -38,7 +38,7 @@ def test_frames_are_the_same_wherever_the_reads_end() -> None:
     data = PROTOCOL_HEADER + b"".join(frame(*each) for each in sent)
     for first in range(len(data)):
         for second in range(first, len(data)):
-            wire = Wire(recorder := Recorder())
+            wire = AmqpWire(recorder := Recorder())
             for part in filter(None, (data[:first], data[first:second], data[second:])):
                 wire.data_received(part)
             assert recorder.heard == ["header", *sent], (first, second)

@@ -17,7 +17,7 @@ from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader, Published
 from sybline.amqp.context import Client, wait_for_cluster
 from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
-from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, Intake
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.queues import QueueMethods
 from sybline.amqp.receiving import ReceivingMethods
@@ -42,7 +42,7 @@ class ChannelOwner(Protocol):
     """The connection of a channel."""
 
     client: Client
-    intake: Intake
+    intake: AmqpIntake
     publisher: AmqpPublisher
     sender: Sender
     channels: dict[int, "AmqpChannel"]

@@ -13,10 +13,10 @@ from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, session_ended
-from sybline.amqp.intake import Intake
+from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
-from sybline.amqp.wire import Wire
+from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
@@ -43,9 +43,9 @@ class AmqpConnection:
         """`admit` is called after a correct password, and raises an AmqpError if there is no room."""
         self._context = context
         self._admit = admit
-        self.wire = Wire(self)
+        self.wire = AmqpWire(self)
         self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD))
-        self.intake = Intake(self.client)
+        self.intake = AmqpIntake(self.client)
         self.publisher = AmqpPublisher(self.client, self.intake)
         self.sender = Sender(self.client)
         self.channels: dict[int, AmqpChannel] = {}

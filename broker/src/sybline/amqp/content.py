@@ -9,7 +9,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
-from sybline.amqp.intake import Intake
+from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.names import check_text, stored_exchange
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
@@ -66,7 +66,7 @@ class ContentReader:
     headers: bytes
     marks: Marks
 
-    def __init__(self, client: Client, intake: Intake) -> None:
+    def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client
         self._intake = intake
         self._message_bytes_max = client.context.parts.body_bytes_max

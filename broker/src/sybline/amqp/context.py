@@ -9,7 +9,7 @@ import structlog
 
 from sybline import limits
 from sybline.amqp.errors import AmqpError, Failure, ReplyCode, to_amqp_error
-from sybline.amqp.wire import Wire
+from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec.method_codec import method_frame
 from sybline.amqp_codec.methods import AmqpMethod
 from sybline.api.call import Call, Context
@@ -58,7 +58,7 @@ class _PeerContext:
 class Client:
     """The client of one connection: who it is, how to write to it, and how to run commands in its name."""
 
-    def __init__(self, context: AmqpContext, wire: Wire, fail: Callable[[Failure], None]) -> None:
+    def __init__(self, context: AmqpContext, wire: AmqpWire, fail: Callable[[Failure], None]) -> None:
         """`fail` closes the connection with an error."""
         self.context = context
         self.machine = context.machine

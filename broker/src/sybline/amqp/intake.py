@@ -22,7 +22,7 @@ ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that wait
 _READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.
 
 
-class Intake:
+class AmqpIntake:
     """The byte counts of one connection. Call `update` after changing them."""
 
     def __init__(self, client: Client) -> None:

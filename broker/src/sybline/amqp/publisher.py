@@ -12,7 +12,7 @@ from typing import Final
 from sybline import limits
 from sybline.amqp.content import Published
 from sybline.amqp.context import Client
-from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, Intake
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
@@ -107,7 +107,7 @@ class _Flight:
 class AmqpPublisher:
     """The publishes of all channels of a connection, in the order of their arrival."""
 
-    def __init__(self, client: Client, intake: Intake) -> None:
+    def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client
         self._intake = intake
         self._context = client.context

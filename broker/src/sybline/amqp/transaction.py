@@ -7,7 +7,7 @@ loses none. As in RabbitMQ, it is not atomic.
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import Published
-from sybline.amqp.intake import Intake
+from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher, held_bytes
 from sybline.amqp.tags import Unsettled
 
@@ -15,7 +15,7 @@ from sybline.amqp.tags import Unsettled
 class Transaction:
     """The open transaction of a channel. The intake bounds its messages, and the prefetch its acks."""
 
-    def __init__(self, intake: Intake, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
+    def __init__(self, intake: AmqpIntake, publisher: AmqpPublisher, consumers: ChannelConsumers) -> None:
         self._intake = intake
         self._publisher = publisher
         self._consumers = consumers

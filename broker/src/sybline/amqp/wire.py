@@ -33,7 +33,7 @@ class WireListener(Protocol):
     def on_lost(self) -> None: ...
 
 
-class Wire(asyncio.Protocol):
+class AmqpWire(asyncio.Protocol):
     """One socket."""
 
     _transport: asyncio.Transport
