@@ -61,11 +61,16 @@ def _check_properties(properties: bytes) -> None:
     assert join_properties(values) == read_properties(stored) == properties
     headers = read_header_set(stored)
     assert pb.Headers.FromString(headers.SerializeToString()) == headers
+    assert not headers.texts.keys() & headers.data.keys()
     for name, value in table.items():
         if isinstance(value, list | dict) and name.isalnum() and name not in values:
-            json.loads(headers.texts[name])
+            json.loads(headers.texts[name], parse_constant=_refuse_constant)
     if values.get("expiration", b"0").isdigit():  # A publish with any other is refused.
         _check_amended(properties, split_table(values.get("headers", b"")))
+
+
+def _refuse_constant(name: str) -> None:
+    raise AssertionError(f"{name} is not JSON")
 
 
 def _check_amended(properties: bytes, own: dict[str, bytes]) -> None:

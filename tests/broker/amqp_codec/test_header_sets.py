@@ -1,6 +1,7 @@
 """The translation of a message's headers between gRPC and AMQP, for everything that a publish accepts."""
 
 import json
+import struct
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any
@@ -10,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.amqp_codec.fields import encode_table
-from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties
+from sybline.amqp_codec.fields import decode_table, encode_table
+from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
 from sybline.api.header_sets import amqp_header_set, read_header_set, read_properties
 from sybline.v1 import streams_pb2 as pb
 from tests.amqp_suites.differential import frames
@@ -20,9 +21,7 @@ from tests.support.amqp_values import PROPERTIES
 
 SPECIAL = ("content-type", "reply-to", "type", "user-id", "timestamp", "headers", "priority", "expiration")
 NAMES = st.sampled_from([*SPECIAL, "n" * limits.HEADER_NAME_BYTES_MAX]) | st.text(min_size=1, max_size=8)
-TEXTS = st.text(max_size=8).filter(lambda text: text[:1] != "0") | st.sampled_from(
-    ["0", "²", "9" * 19, "9" * 20, "é" * 128, "x" * 255, "x" * 256]
-)
+TEXTS = st.text(max_size=8) | st.sampled_from(["0", "007", "²", "9" * 19, "9" * 20, "é" * 128, "x" * 255, "x" * 256])
 
 
 def from_amqp(properties: bytes) -> dict[str, str | bytes]:
@@ -74,6 +73,11 @@ def test_grpc_headers_survive_a_way_through_amqp(values: dict[str, str | bytes])
     assert from_amqp(to_amqp(values)) == values
 
 
+def test_a_timestamp_that_a_number_cannot_restore_stays_a_header() -> None:
+    for text in ("007", "²", "", "-1", "9" * 20, "9" * 5_000):
+        assert decode_table(split_properties(to_amqp({"timestamp": text}))["headers"]) == {"timestamp": text}
+
+
 @pytest.mark.slow
 @given(PROPERTIES)
 def test_amqp_properties_keep_their_bytes_and_every_header_is_translated(properties: dict[str, Any]) -> None:
@@ -86,9 +90,18 @@ def test_amqp_properties_keep_their_bytes_and_every_header_is_translated(propert
         if isinstance(value, str | bytearray):
             assert translated[name] == value
         else:
-            json.loads(translated[name])
+            json.loads(translated[name], parse_constant=pytest.fail)
+
+
+def test_numbers_that_json_lacks_become_strings() -> None:
+    values = b"".join(b"d" + struct.pack(">d", float(each)) for each in ("nan", "inf", "-inf"))
+    assert from_table(b"\1aA" + len(values).to_bytes(4) + values) == {"a": '["NaN", "Infinity", "-Infinity"]'}
 
 
 def test_what_is_not_utf8_is_translated_too() -> None:
     assert from_amqp(join_properties({"app-id": b"\xff"})) == {"app-id": b"\xff"}
     assert from_table(encode_table({"\udcff": [b"\xff"]})) == {"\\udcff": '["\\\\xff"]'}
+
+
+def test_names_that_coincide_after_escaping_have_one_value() -> None:
+    assert from_table(encode_table({"\udcff": b"first", "\\udcff": "last"})) == {"\\udcff": "last"}

@@ -5,6 +5,9 @@ Consumers of the publisher's protocol get the bytes that were published. For the
 """
 
 import json
+import math
+import re
+from decimal import Decimal
 from typing import Any, Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table
@@ -14,7 +17,7 @@ from sybline.v1 import streams_pb2 as pb
 _AMQP_MARK: Final = b"\0"
 _SHORT_STRING_BYTES_MAX: Final = 255
 _TIMESTAMP: Final = "timestamp"
-_TIMESTAMP_DIGITS_MAX: Final = 19
+_SECONDS: Final = re.compile(r"0|[1-9][0-9]{0,18}")  # The texts that a timestamp of 64 bits restores.
 # These properties are headers of the same name. `user-id` never becomes a property, because consumers trust that one.
 _TEXT_PROPERTIES: Final = (
     "content-type",
@@ -42,12 +45,11 @@ def read_header_set(stored: bytes) -> pb.Headers:
     if _TIMESTAMP in properties:
         values[_TIMESTAMP] = int.from_bytes(properties[_TIMESTAMP])
     headers = pb.Headers()
-    for raw_name, value in values.items():
-        name = raw_name.encode(errors="backslashreplace").decode()
+    for name, value in {raw.encode(errors="backslashreplace").decode(): each for raw, each in values.items()}.items():
         if isinstance(value, bytes):
             headers.data[name] = value
         else:
-            headers.texts[name] = value if isinstance(value, str) else json.dumps(value, default=_to_json)
+            headers.texts[name] = value if isinstance(value, str) else json.dumps(_to_json(value))
     return headers
 
 
@@ -58,9 +60,17 @@ def _as_text(raw: bytes) -> str | bytes:
         return raw
 
 
-def _to_json(value: Any) -> str | float:
-    """Convert what JSON has no type for: nested bytes, and decimals."""
-    return value.decode(errors="backslashreplace") if isinstance(value, bytes) else float(value)
+def _to_json(value: Any) -> Any:
+    """Convert what JSON has no type for: nested bytes, decimals, and numbers that are not finite."""
+    if isinstance(value, dict):
+        return {name: _to_json(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return list(map(_to_json, value))
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)
+    return float(value) if isinstance(value, Decimal) else value
 
 
 def read_properties(stored: bytes) -> bytes:
@@ -76,7 +86,7 @@ def read_properties(stored: bytes) -> bytes:
         if name in headers.texts and len(encoded := headers.texts[name].encode()) <= _SHORT_STRING_BYTES_MAX:
             properties[name] = encoded
     seconds = headers.texts.get(_TIMESTAMP, "")
-    if seconds.isascii() and seconds.isdigit() and len(seconds) <= _TIMESTAMP_DIGITS_MAX:
+    if _SECONDS.fullmatch(seconds):
         properties[_TIMESTAMP] = int(seconds).to_bytes(8)
     if others := {name: table[name] for name in sorted(table) if name not in properties}:
         properties["headers"] = encode_table(others)
