@@ -8,6 +8,9 @@ from datetime import UTC, datetime
 import pytest
 
 from sybline.addresses import format_amqp_url
+from sybline.api.delivery_columns import COLUMNS_BYTES, Columns
+from sybline.api.wall_time import ToWall
+from sybline.v1 import streams_pb2 as pb
 from tests.broker.amqp.steps import counts, settle, with_queue
 from tests.broker.rest.rest_site import serving_rest_of
 from tests.support.amqp import Amqp
@@ -36,6 +39,25 @@ async def test_the_python_client_gets_properties_as_headers(amqp: Amqp) -> None:
         urgent, plain = await consumer.receive(HANG_S), await consumer.receive(HANG_S)
         assert (urgent.body, urgent.priority, plain.body, dict(plain.headers)) == (b"urgent", 3, b"plain", {})
         assert dict(urgent.headers) == {**AS_HEADERS, **TABLE_AS_TEXTS, "binary": b"\xff\0", "user-id": ADMIN}
+
+
+async def test_headers_that_grow_in_translation_do_not_make_a_response_too_large(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sizes, fill = [], Columns.fill
+
+    def measure(columns: Columns, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
+        fill(columns, response, to_wall)
+        sizes.append(response.ByteSize())
+
+    monkeypatch.setattr(Columns, "fill", measure)
+    channel = await with_queue(amqp)
+    for number in range(4):
+        channel.publish("q", b"1", headers={"number": number, "escaped": ["\1" * 60_000]})
+    await settle(channel)
+    async with connect(amqp.api) as broker, broker.consume("q", prefetch=4) as consumer:
+        assert [(await consumer.receive(HANG_S)).headers["number"] for _ in range(4)] == list("0123")
+    assert 6 * 60_000 < max(sizes) <= COLUMNS_BYTES
 
 
 async def test_headers_of_the_python_client_become_properties_except_the_user_id(amqp: Amqp) -> None:

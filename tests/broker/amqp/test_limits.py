@@ -8,6 +8,8 @@ import pytest
 from sybline import limits
 from sybline.amqp import connection, intake, wire
 from sybline.amqp.connection import AmqpConnection
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.properties import join_properties
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.util.memory_budget import MemoryBudget
 from tests.support.amqp import END, HEARTBEAT, Amqp, Channel, body_frames, header_frame, method_frame, serving_amqp
@@ -292,6 +294,15 @@ async def test_incomplete_bodies_are_bounded_over_all_channels(amqp: Amqp) -> No
     close = await client.wait_for_end()
     assert close["reply_code"] == 506
     assert f"exceed {2 * SHARE} bytes" in close["reply_text"]
+
+
+async def test_the_properties_of_incomplete_messages_count_toward_that_bound(amqp: Amqp) -> None:
+    client = await amqp.connect()
+    properties = join_properties({"headers": encode_table({"large": "x" * 60 * KIB})})
+    for channel in [await client.channel() for _ in range(2 * SHARE // len(properties) + 1)]:
+        channel.send("basic.publish", routing_key="q")
+        client.write(header_frame(channel.number, 1, properties))
+    assert (await client.wait_for_end())["reply_code"] == 506
 
 
 async def test_an_oversized_transaction_stores_nothing(amqp: Amqp) -> None:

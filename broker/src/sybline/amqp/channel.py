@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 from sybline.amqp import exchanges
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
-from sybline.amqp.content import ContentReader, Published
+from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client, wait_for_cluster
 from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
@@ -186,9 +186,8 @@ class AmqpChannel:
 
     # --- publishing ---
     def _publish(self, body: bytes) -> None:
-        content = self._content
         self._published += self._has_confirms
-        message = Published(self, self._published, content.target, content.headers, content.marks, body)
+        message = self._content.take(self, self._published, body)
         if self._transaction is None:
             self._publisher.add(message)
         else:

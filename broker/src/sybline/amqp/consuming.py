@@ -108,7 +108,11 @@ class ChannelConsumers:
     async def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
         client, queue = self._client, owner.consumer.queue
         split, facts = client.machine().dead_letters(queue, deliveries)
-        read = [each async for each in self._context.bodies.read_columns(queue, split, facts, within_s=DISK_S)]
+        bodies = self._context.bodies
+        if len(split) == 1 and not facts and (cached := bodies.cached_row(queue, split[0])) is not None:
+            read = [cached]
+        else:
+            read = [each async for each in bodies.read_columns(queue, split, facts, within_s=DISK_S)]
         if owner.is_cancelled or self.is_stopped or not client.wire.is_open:
             owner.requeue_unsent(deliveries)
             return 0

@@ -62,9 +62,7 @@ class Published(Struct, gc=False):
 class ContentReader:
     """The message that one channel is receiving. Consecutive messages often repeat their method and properties."""
 
-    target: Target  # These three describe the message whose body `add` has returned.
-    headers: bytes
-    marks: Marks
+    target: Target  # It exists after the first `begin`.
 
     def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client
@@ -74,6 +72,7 @@ class ContentReader:
         self.reply_queue = ""  # The queue of the channel's direct reply-to consumer.
         self._last_method = b""
         self._last_properties: bytes | None = None
+        self._headers, self._marks = b"", NO_MARKS
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
@@ -109,9 +108,15 @@ class ContentReader:
         self._hold(len(payload))
         if len(self._body) < self._size:
             return None
-        body = bytes(self._body)
-        self.reset()
-        return body
+        self.expected = 0
+        return bytes(self._body)
+
+    def take(self, origin: Origin, tag: int, body: bytes) -> Published:
+        """Return the message whose body `add` has returned."""
+        message = Published(origin, tag, self.target, self._headers, self._marks, body)
+        if self._held_bytes:
+            self.reset()
+        return message
 
     def _hold(self, size: int) -> None:
         self._held_bytes += size
@@ -121,6 +126,8 @@ class ContentReader:
         """Forget the message."""
         self._intake.incomplete_bytes -= self._held_bytes
         self._body.clear()
+        if self._last_properties is None:
+            self._headers = b""
         self.expected = self._held_bytes = 0
 
     def _read_header(self, payload: bytes) -> None:
@@ -132,9 +139,9 @@ class ContentReader:
         properties = payload[CONTENT_HEAD.size :]
         if properties != self._last_properties:
             self._read_properties(properties)
-        if self._size + len(self.headers) > self._message_bytes_max:
+        if self._size + len(self._headers) > self._message_bytes_max:
             raise precondition_failed(
-                f"message size {self._size + len(self.headers)} is larger than configured max size "
+                f"message size {self._size + len(self._headers)} is larger than configured max size "
                 f"{self._message_bytes_max}; send less, or raise limits.body_bytes_max"
             )
 
@@ -144,9 +151,9 @@ class ContentReader:
             text = f"properties of {len(properties)} bytes exceed the limit of {limits.HEADERS_BYTES_MAX} bytes"
             raise precondition_failed(text)
         values = split_properties(properties)
-        self.marks = NO_MARKS
+        self._marks = NO_MARKS
         if "headers" in values or "priority" in values or "expiration" in values:
-            self.marks = _read_marks(values, decode_table(values.get("headers", b"")))
+            self._marks = _read_marks(values, decode_table(values.get("headers", b"")))
         user = self._client.login.user
         if "user-id" in values and (claimed := values["user-id"].decode(errors="replace")) != user:
             raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
@@ -156,7 +163,9 @@ class ContentReader:
             properties = join_properties(values | {"reply-to": self.reply_queue.encode()})
         elif len(properties) <= _CACHED_BYTES_MAX:
             self._last_properties = properties
-        self.headers = amqp_header_set(properties)
+        self._headers = amqp_header_set(properties)
+        if len(properties) > _CACHED_BYTES_MAX:
+            self._hold(len(properties))
 
 
 def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:

@@ -177,6 +177,23 @@ class BodyReader:
                 columns.add(part[0], entry.published_ms, row)
         yield columns
 
+    def cached_row(self, queue: str, delivery: Delivery) -> Columns | None:
+        """Like `read_columns` for a delivery without dead letters, if it is one row of a cached entry.
+
+        Most deliveries to a fleet are, and two asynchronous generators would cost more than the rest of their work.
+        """
+        position = delivery.position
+        entry = self._cache.get(position // _PER_ENTRY)
+        if entry is None:
+            return None
+        row = entry.only_row(position, position % _PER_ENTRY, delivery.count, delivery.size_bytes)
+        if row is None:
+            return None
+        self._cache.move_to_end(position // _PER_ENTRY)
+        columns = Columns(queue, {})
+        columns.add(delivery, entry.published_ms, row)
+        return columns
+
     def _locate(self, queue: str, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Find the bodies of deliveries. An id is the position of its body, except that of a copy (D-10)."""
         parts: list[_Part] = []

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, TypeAlias
 
 from sybline import limits
-from sybline.api.header_sets import read_header_set
+from sybline.api.header_sets import delivered_bytes_max, read_header_set
 from sybline.api.wall_time import ToWall
 from sybline.state_machine.labels import Label
 from sybline.state_machine.queues.deaths import DeadLetterInfo
@@ -57,7 +57,7 @@ class Columns:
 
     def has_room_for(self, body_bytes: int, headers: bytes) -> bool:
         """Return whether a row with this body size and these headers still fits."""
-        more = body_bytes if headers in self.headers else body_bytes + len(headers)
+        more = body_bytes if headers in self.headers else body_bytes + delivered_bytes_max(headers)
         return not self.positions or self.bytes + more <= COLUMNS_BYTES
 
     def add(self, delivery: Delivery, published_ms: int, row: Row) -> None:
@@ -66,7 +66,7 @@ class Columns:
         number = self.headers.get(headers)
         if number is None:
             number = self.headers[headers] = len(self.headers)
-            self.bytes += len(headers)
+            self.bytes += delivered_bytes_max(headers) if headers else 0
         if label != self._last_label or label.group:
             self._last_label, self._has_labels = label, True
             self.bytes += len((label.routing_key + label.exchange + label.group).encode())
