@@ -101,7 +101,6 @@ class _Scene:
         self._other: MemorySocket | None = None
         self._written = b""
         self._waits_left_s = WAITS_S_MAX
-        self._has_lost_leader = False
 
     async def play(self, letter: bytes, data: bytes) -> None:
         log = self.log
@@ -133,7 +132,7 @@ class _Scene:
                 log.short = None if log.short else ResourceAlarm(1, Resource.DISK)
             case steps.LEADER:
                 log.error = NoLeader() if log.has_leader else None
-                log.has_leader, self._has_lost_leader = not log.has_leader, True
+                log.has_leader = not log.has_leader
             case _:
                 await asyncio.sleep(0)
 
@@ -177,8 +176,7 @@ class _Scene:
             "watchers": self.context.queue_watchers,
             "consumers": [*gate.consumers._open, *gate.consumers._connected] or gate.multiplexer.scheduler.consumers,
             "memory": [*stages.receiving._held, *stages.replicating._held, *stages.sending._held],
-            # The session of a consumer that was closed without a leader holds nothing, and is left to expire.
-            "sessions": [each for each in sessions if each.connection or not self._has_lost_leader],
+            "sessions": list(sessions),
             "queues": [each for each in machine.queue_stats() if each.leased or each.policy.exclusive],
         }
 

@@ -10,7 +10,6 @@ from sybline.state_machine.commands import (
     DeclareQueue,
     DeleteQueue,
     Purge,
-    RenewSession,
     RenewSubscriptions,
 )
 from tests.broker.amqp.steps import (
@@ -353,13 +352,10 @@ async def test_an_ack_after_a_lost_lease_closes_the_channel(member: Amqp) -> Non
     assert "after its lease had ended" in close["reply_text"]
 
 
-async def test_a_consumer_outlives_its_session_by_renewing_it(member: Amqp) -> None:
+async def test_a_consumer_lives_longer_than_the_session_of_a_stream(member: Amqp) -> None:
     channel, session_s = await consuming(member, b"1"), limits.STREAM_SESSION_MS / 1000
     channel.send("basic.ack", delivery_tag=1)
     await settle(channel)
-    await pass_time(member, session_s / 2 - 30)
-    assert proposed(member, RenewSession) == []
-    await pass_time(member, session_s / 2 + 60)
-    assert 1 <= len(proposed(member, RenewSession)) <= 2
+    await pass_time(member, session_s + 30)
     channel.publish("q", b"2")
     assert (await channel.receive()).body == b"2"

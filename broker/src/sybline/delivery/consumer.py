@@ -26,7 +26,6 @@ from sybline.state_machine.commands import (
     Discard,
     Nack,
     PositionRange,
-    RenewSession,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason, Rejected
@@ -35,7 +34,6 @@ LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within th
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
 RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
 _LEASE_S_MAX: Final = 0.05  # A lease that takes longer has met an election, and says nothing about the next one.
-_SESSION_RENEWAL_S: Final = limits.STREAM_SESSION_MS / 2000  # Only the consumers of connections get this old.
 _position = attrgetter("position")
 
 
@@ -113,7 +111,6 @@ class Consumer:
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
         self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
         self._is_leasing = not self.is_poller
-        self._session_due_s = clock.monotonic_s() + _SESSION_RENEWAL_S
         # Credit and leases:
         self.credit = 0  # Includes the credit that Checkouts in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
@@ -267,16 +264,6 @@ class Consumer:
             return True
         self.drain()
         return False
-
-    def renew_session_if_due(self) -> None:
-        """Extend the consumer's own session long before it expires. After a failure, the next call tries again."""
-        if self._has_session and self._clock.monotonic_s() >= self._session_due_s:
-            command = RenewSession(self.holder, self.holder.consumer, limits.STREAM_SESSION_MS)
-            self._multiplexer.begin(command, self._on_session_renewed)
-
-    def _on_session_renewed(self, outcome: Outcome) -> None:
-        if not isinstance(outcome, SyblineError):  # If the session has ended, the next lease or ack fails.
-            self._session_due_s = self._clock.monotonic_s() + _SESSION_RENEWAL_S
 
     # --- acks and nacks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:

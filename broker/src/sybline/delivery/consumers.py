@@ -194,8 +194,8 @@ class Consumers:
         for consumer in self._open.values():
             if not (has_leader or self._had_leader):
                 consumer.drain()  # A partitioned member would never learn of a new message.
-            elif not consumer.is_draining and consumer.check_access():
-                consumer.renew_session_if_due()
+            elif not consumer.is_draining:
+                consumer.check_access()
         self._had_leader = has_leader
         self._renew_leases()
         self._renew_subscriptions()

@@ -151,6 +151,7 @@ def test_a_consumer_is_listed_with_its_connection_while_that_is_open(replicas: R
     assert connections() == dict.fromkeys((login.consumer, id_of("amqp")), (login.consumer, INFO))
     replicas.logout(login)
     assert connections() == {}
+    assert {each.consumer for each in replicas.machine.sessions()} == {replicas.root.consumer, id_of("stream")}
 
 
 def test_the_new_fields_wait_for_state_version_3(replicas: Replicas) -> None:

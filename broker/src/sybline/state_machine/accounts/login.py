@@ -8,7 +8,7 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 
 from collections.abc import Iterable
 from heapq import nsmallest
-from itertools import chain, islice
+from itertools import chain
 from typing import Final
 
 from sybline import limits
@@ -89,10 +89,12 @@ def _decide_first_checkout(state: State, command: Checkout) -> Decision:
         end(state, evicted)
         record_use(state, login)
         parent = sessions.get(login.consumer)
-        has_connection = parent is not None and parent.connection is not None
-        session = sessions.open(caller.user, caller.consumer, parent=login.consumer if has_connection else b"")
+        if parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
+            session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
+        else:
+            session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
-        sessions.accept(session, caller.consumer, state.now_ms + limits.STREAM_SESSION_MS, state.now_ms)
+        sessions.accept(session, caller.consumer, until_ms, state.now_ms)
         return decided()
 
     return change
@@ -174,7 +176,9 @@ def _make_room(state: State, user: str) -> list[Session] | Rejected:
     sessions = state.sessions
     candidates = sessions.of_user(user) if sessions.count_of(user) >= _sessions_per_user(state) else sessions
     count = max(1, len(candidates) // _EVICTED_SHARE) if state.version >= 3 else 1
-    free = (each for each in candidates if each.connection is None and not _leases_anything(state, each.consumer))
+    free = (
+        each for each in candidates if not (each.connection or each.parent or _leases_anything(state, each.consumer))
+    )
     return nsmallest(count, free, key=lambda session: session.used_ms) or rejected
 
 
@@ -264,20 +268,22 @@ def end_all(state: State, user: str, *, spared: bytes = b"") -> None:
 
 
 def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
-    """End sessions at once. Leases beyond one command's budget are requeued by later ticks (S-5).
+    """End sessions and those of their consumers. Ticks requeue the leases beyond one command's budget (S-5).
 
     With `counted`, each lease counts as a failed attempt, except those left to ticks.
     """
     left = limits.MOVES_PER_COMMAND_MAX
     for session in ended:
-        state.sessions.revoke(session)
-        left -= _end(state, session, left, counted=counted)
+        for each in (*state.sessions.children_of(session.consumer), session):
+            if state.sessions.get(each.consumer) is not None:  # It may have gone with its connection already.
+                state.sessions.revoke(each)
+                left -= _end(state, each, left, counted=counted)
 
 
 def end_lapsed_connections(state: State) -> None:
-    """End some connections of the member processes that have not renewed theirs, after their consumers (S-13).
+    """End some connections of the member processes that have not renewed theirs (S-13).
 
-    Each exclusive queue counts against the budget, but those of one connection always go together.
+    Each consumer and exclusive queue counts against the budget, but those of one connection always go together.
     """
     lapsed = (state.sessions.connections_of(process) for process in subscriptions.lapsed_processes(state))
     ended, left = [], subscriptions.ENDED_PER_TICK_MAX
@@ -285,13 +291,9 @@ def end_lapsed_connections(state: State) -> None:
         if left <= 0:
             break
         ended.append(session)
-        left -= max(1, len(state.connection_queues.get(session.consumer, ())))
-    parents = {session.consumer for session in ended}
-    children = (each for each in state.sessions if each.parent in parents and each.tokens) if ended else ()
-    consumers = list(islice(children, subscriptions.ENDED_PER_TICK_MAX))
-    end(state, consumers, counted=True)  # Like their leases, which expire at the same time (T-5).
-    if len(consumers) < subscriptions.ENDED_PER_TICK_MAX:
-        end(state, ended)
+        owned = len(state.connection_queues.get(session.consumer, ()))
+        left -= max(1, owned + len(state.sessions.children_of(session.consumer)))
+    end(state, ended, counted=True)  # Like the leases of their consumers, which expire at the same time (T-5).
 
 
 def expire(state: State, now_ms: int, budget: int) -> int:

@@ -68,13 +68,14 @@ class Session:
 class Sessions:
     """All sessions, by consumer, by token and by user."""
 
-    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_connected", "_dues")
+    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_children", "_connected", "_dues")
 
     def __init__(self) -> None:
         self._by_consumer: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
+        self._children: dict[bytes, dict[bytes, Session]] = {}  # The sessions of their consumers, by connection.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
 
     # --- queries ---
@@ -109,6 +110,10 @@ class Sessions:
         """Return the sessions of the connections of a member process, in the order in which they were opened."""
         return self._connected.get(process, {}).values()
 
+    def children_of(self, connection: bytes) -> Collection[Session]:
+        """Return the sessions of a connection's consumers, in the order in which they were opened."""
+        return self._children.get(connection, {}).values()
+
     # --- mutations ---
     def open(
         self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b""
@@ -123,6 +128,8 @@ class Sessions:
         self._by_user.setdefault(session.user, {})[session.consumer] = session
         if session.connection is not None:
             self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
+        if session.parent:
+            self._children.setdefault(session.parent, {})[session.consumer] = session
 
     def accept(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
         """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
@@ -167,6 +174,8 @@ class Sessions:
         _unindex(self._by_user, session.user, session)
         if session.connection is not None:
             _unindex(self._connected, session.consumer[-PROCESS_BYTES:], session)
+        if session.parent:
+            _unindex(self._children, session.parent, session)
 
     # --- time ---
     def next_due_ms(self) -> int | None:
