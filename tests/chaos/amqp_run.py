@@ -111,7 +111,7 @@ async def run_amqp(directory: Path, plan: Plan, seed: int) -> AmqpOutcome:
                 is_drained = await _drain(cluster)
                 load.is_consuming = False
             leftovers = await _leftovers(cluster, await _leave(cluster, load, rng))
-        except Exception:
+        except Exception:  # Any failure needs the members' logs.
             print(cluster.log_tails(), flush=True)
             raise
         digests = await digests_of(cluster)

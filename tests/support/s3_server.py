@@ -103,7 +103,7 @@ class S3Server:
             self._process = subprocess.Popen(self._command, cwd=self._directory, stdout=log, stderr=log)
         try:
             self.client = create_bucket(self.endpoint, lambda: self._process.poll() is None)
-        except BaseException:
+        except BaseException:  # Not even Ctrl-C may leave the server running.
             self._kill()
             raise
         return self

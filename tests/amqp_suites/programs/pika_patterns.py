@@ -33,7 +33,7 @@ def consume_in_thread(channel: BlockingChannel) -> None:
         try:
             channel.start_consuming()
             print("the broker cancelled a consumer", flush=True)
-        except Exception:
+        except Exception:  # A failure in this thread must end the whole program.
             traceback.print_exc()
         os._exit(1)
 
