@@ -72,61 +72,20 @@ class MemberProcess:
         self._metrics = Metrics(clock=self._clock)
         self._tls = load_tls(settings, self._clock)
         earlier = loaded.earlier_secrets
-        self._hasher = PasswordHasher(
-            pepper=settings.passwords.pepper.get_secret_value().encode(),
-            earlier_peppers=tuple(each.encode() for each in earlier.get("passwords.pepper", ())),
-            at_once=memory_budget(settings.limits).hashes_at_once,
-        )
+        self._hasher = self._build_hasher(earlier.get("passwords.pepper", ()))
         polls = RecentPolls(self._clock)
-        self._member = Member(
-            member_settings(
-                settings,
-                None if self._tls is None else self._tls.peers,
-                earlier_secrets=earlier.get("peer.secret", ()),
-            ),
-            clock=self._clock,
-            on_note=polls.on_note,
-            observer=self._metrics,
-        )
-        self._administrator = FirstAdministrator(
-            settings.admin,
-            earlier_passwords=earlier.get("admin.password", ()),
-            hasher=self._hasher,
-            cluster=self._member,
-            machine=lambda: self._member.machine,
-        )
-        self._metrics.watch(self._member)
-        if self._tls is not None:
-            self._metrics.watch_tls(self._tls.stores)
-        self._metrics.watch_settings(self._live)
+        self._member = self._build_member(polls, earlier.get("peer.secret", ()))
+        self._administrator = self._build_administrator(earlier.get("admin.password", ()))
         self._redis: FollowedStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
         self._stored_sessions = self._build_stored_sessions()
         self._rest_capacity = fit_rest_connections(settings)
         self._amqp_capacity = fit_amqp_connections(settings)
         self._api = self._build_api(polls)
-        self._http = HttpListeners(
-            self._live,
-            self._api,
-            metrics=self._metrics,
-            health=self,
-            capacity=self._rest_capacity,
-            tls=None if self._tls is None else self._tls.http_context,
-        )
+        self._http = self._build_http_listeners()
         self._amqp = build_amqp_server(settings, self._api, self._tls, capacity=self._amqp_capacity)
-        if self._amqp is not None:
-            self._metrics.watch_amqp(self._amqp.count)
-        definitions = load_definitions(settings.definitions_file)
-        self._takeover = ConfigurationApplier(
-            self._member,
-            machine=lambda: self._member.machine,
-            settings=self._common,
-            definitions=definitions,
-            dispatch=self._api.dispatch,
-        )
-        self._given_passwords = PasswordDriftCheck(
-            definitions, leads=self._is_leader, machine=lambda: self._member.machine, hasher=self._hasher
-        )
+        self._watch_parts()
+        self._takeover, self._given_passwords = self._build_definitions_followers()
         self._is_started = False
         self._unreadiness = UnreadinessLog(self._clock)
         self._is_draining = False
@@ -271,6 +230,66 @@ class MemberProcess:
         log.info("member_stopped", member=self._member.status().member)
 
     # --- parts ---
+    def _build_hasher(self, earlier_peppers: tuple[str, ...]) -> PasswordHasher:
+        settings = self._settings
+        return PasswordHasher(
+            pepper=settings.passwords.pepper.get_secret_value().encode(),
+            earlier_peppers=tuple(each.encode() for each in earlier_peppers),
+            at_once=memory_budget(settings.limits).hashes_at_once,
+        )
+
+    def _build_member(self, polls: RecentPolls, earlier_secrets: tuple[str, ...]) -> Member:
+        peer_tls = None if self._tls is None else self._tls.peers
+        return Member(
+            member_settings(self._settings, peer_tls, earlier_secrets=earlier_secrets),
+            clock=self._clock,
+            on_note=polls.on_note,
+            observer=self._metrics,
+        )
+
+    def _build_administrator(self, earlier_passwords: tuple[str, ...]) -> FirstAdministrator:
+        return FirstAdministrator(
+            self._settings.admin,
+            earlier_passwords=earlier_passwords,
+            hasher=self._hasher,
+            cluster=self._member,
+            machine=lambda: self._member.machine,
+        )
+
+    def _build_http_listeners(self) -> HttpListeners:
+        return HttpListeners(
+            self._live,
+            self._api,
+            metrics=self._metrics,
+            health=self,
+            capacity=self._rest_capacity,
+            tls=None if self._tls is None else self._tls.http_context,
+        )
+
+    def _watch_parts(self) -> None:
+        """Register the parts whose state the metrics report."""
+        self._metrics.watch(self._member)
+        if self._tls is not None:
+            self._metrics.watch_tls(self._tls.stores)
+        self._metrics.watch_settings(self._live)
+        if self._amqp is not None:
+            self._metrics.watch_amqp(self._amqp.count)
+
+    def _build_definitions_followers(self) -> tuple[ConfigurationApplier, PasswordDriftCheck]:
+        """Read the definitions file, and return the parts that apply it and that compare its passwords."""
+        definitions = load_definitions(self._settings.definitions_file)
+        applier = ConfigurationApplier(
+            self._member,
+            machine=lambda: self._member.machine,
+            settings=self._common,
+            definitions=definitions,
+            dispatch=self._api.dispatch,
+        )
+        drift_check = PasswordDriftCheck(
+            definitions, leads=self._is_leader, machine=lambda: self._member.machine, hasher=self._hasher
+        )
+        return applier, drift_check
+
     def _build_stored_sessions(self) -> "StoredSessions | None":
         """Return the Redis-backed sessions, or None if sessions are stored in the log."""
         settings = self._settings

@@ -42,6 +42,27 @@ def add_to(commands: Any) -> None:
     parser.add_argument(
         "--data-dir", type=trim_path, default=Path("dev_data"), metavar="DIR", help="data directory (default: dev_data)"
     )
+    _add_ports(parser)
+    parser.add_argument(
+        "--password-file",
+        type=trim_path,
+        metavar="F",
+        help="file with the administrator's password; a new cluster generates it if it is missing (default: "
+        "DIR/admin-password)",
+    )
+    parser.add_argument(
+        "--all-interfaces",
+        action="store_true",
+        help="listen on all IPv4 addresses instead of loopback, as a container must",
+    )
+    parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
+    parser.add_argument("--output", choices=("text", "json"), default="text", help="output format (default: text)")
+    parser.add_argument("--restart", action="store_true", help="restart members that crash")
+    parser.add_argument("--demo", action="store_true", help="first demonstrate a failover without message loss")
+    parser.set_defaults(run=run)
+
+
+def _add_ports(parser: argparse.ArgumentParser) -> None:
     for name, default in (("grpc", 2221), ("http", 7878), ("peer", 1111)):
         parser.add_argument(
             f"--{name}-port",
@@ -70,23 +91,6 @@ def add_to(commands: Any) -> None:
         metavar="P",
         help="port of the web console; if it is in use, a free one is chosen (default: %(default)s)",
     )
-    parser.add_argument(
-        "--password-file",
-        type=trim_path,
-        metavar="F",
-        help="file with the administrator's password; a new cluster generates it if it is missing (default: "
-        "DIR/admin-password)",
-    )
-    parser.add_argument(
-        "--all-interfaces",
-        action="store_true",
-        help="listen on all IPv4 addresses instead of loopback, as a container must",
-    )
-    parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
-    parser.add_argument("--output", choices=("text", "json"), default="text", help="output format (default: text)")
-    parser.add_argument("--restart", action="store_true", help="restart members that crash")
-    parser.add_argument("--demo", action="store_true", help="first demonstrate a failover without message loss")
-    parser.set_defaults(run=run)
 
 
 def run(arguments: argparse.Namespace) -> int:
