@@ -9,11 +9,13 @@ from typing import Any
 import pytest
 import yaml
 
+import sybline
 from sybline.state_machine.commands import EndSessions
 from sybline.telemetry.metrics import Metrics
 from tests.support.admin_cli import Typed
 from tests.support.amqp import Amqp, Channel, serving_amqp
 from tests.support.api_server import Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 pytestmark = pytest.mark.slow
 
@@ -95,6 +97,44 @@ async def test_the_flags_of_an_exchange_are_listed(channel: Channel, typed: Type
     await channel.call("exchange.declare", exchange="plain")
     flags = [line.split()[4:] for line in (await typed("exchanges list"))[1].splitlines()]
     assert flags == [["FLAGS"], ["auto-delete,", "internal"], ["internal"], ["-"]]
+
+
+async def test_the_python_client_shows_the_flags_of_an_exchange(api: Api, channel: Channel) -> None:
+    await channel.call("exchange.declare", exchange="brief", auto_delete=True)
+    await channel.call("exchange.declare", exchange="inner", internal=True)
+    async with sybline.connect(f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{api.address}") as broker:
+        found = [await broker.exchange_info(name) for name in ("brief", "inner")]
+    assert [(each.auto_delete, each.internal) for each in found] == [(True, False), (False, True)]
+
+
+async def test_an_exported_internal_exchange_is_internal_again(channel: Channel, typed: Typed, tmp_path: Path) -> None:
+    await channel.call("exchange.declare", exchange="inner", internal=True)
+    (file := tmp_path / "cluster.yaml").write_text((await typed("definitions export"))[1])
+    await channel.call("exchange.delete", exchange="inner")
+    status, printed = await typed(f"definitions apply {file}")
+    assert (status, "create exchange inner (internal)" in printed) == (0, True), printed
+    assert (await typed(f"definitions diff {file}"))[0] == 0
+    await channel.call("exchange.declare", exchange="inner", internal=True)
+    channel.publish("k", exchange="inner")
+    assert (await channel.receive())["reply_code"] == 403
+
+
+@pytest.mark.parametrize("is_internal", [False, True])
+async def test_a_file_cannot_change_whether_an_exchange_is_internal(
+    channel: Channel, typed: Typed, tmp_path: Path, *, is_internal: bool
+) -> None:
+    await channel.call("exchange.declare", exchange="x", internal=is_internal)
+    (file := tmp_path / "cluster.yaml").write_text(f"exchanges: {{x: {{kind: direct, internal: {not is_internal}}}}}")
+    status, printed = await typed(f"definitions apply {file}")
+    assert status != 0
+    assert f"internal cannot change from {str(is_internal).lower()}" in printed
+
+
+async def test_an_ordinary_exchange_of_an_administrator_cannot_be_declared_internal(
+    channel: Channel, typed: Typed
+) -> None:
+    await typed("exchanges create x --kind direct")
+    assert (await channel.ask("exchange.declare", exchange="x", internal=True))["reply_code"] == 406
 
 
 async def test_definitions_leave_exclusive_queues_and_auto_delete_exchanges_alone(

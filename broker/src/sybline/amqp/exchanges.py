@@ -84,7 +84,7 @@ def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> comma
 
 
 def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
-    """Compare an exchange with its declaration. One that an administrator has created has no flags to compare."""
+    """Compare an exchange with its declaration. If an administrator has created it, only what is asked for counts."""
     wanted, traits = _build_declaration(client, method), found.traits
     received: dict[str, object] = {"type": wanted.kind}
     current: dict[str, object] = {"type": found.kind}
@@ -93,8 +93,11 @@ def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDe
         received["alternate-exchange"] = wanted.alternate or None
         current |= {"auto_delete": traits.auto_delete, "internal": traits.is_internal}
         current |= read_declaration(traits.declaration)
-    elif wanted.alternate:
-        received["alternate-exchange"], current["alternate-exchange"] = wanted.alternate, found.alternate or None
+    else:
+        if wanted.is_internal:
+            received["internal"], current["internal"] = True, traits.is_internal
+        if wanted.alternate:
+            received["alternate-exchange"], current["alternate-exchange"] = wanted.alternate, found.alternate or None
     check_equivalent(client.describe("exchange", method.exchange), received, current)
 
 

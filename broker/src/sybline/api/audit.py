@@ -56,6 +56,7 @@ _LOGGED_FIELDS: Final = (
     "routing_key",
     "kind",
     "alternate",
+    "is_internal",
     "exchange",
     "destination",
     "to_exchange",

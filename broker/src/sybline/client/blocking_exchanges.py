@@ -29,7 +29,7 @@ class BlockingExchangeMethods(ABC):
         self._loop.run(self._here.delete_exchange, name, timeout=timeout)
 
     def exchange_info(self, name: str, *, timeout: float | None = None) -> ExchangeInfo:
-        """Return the kind and the alternate of an exchange."""
+        """Return the kind, the alternate and the flags of an exchange."""
         return self._loop.run(self._here.exchange_info, name, timeout=timeout)
 
     def bindings(self, *, exchange: str = "", queue: str = "", timeout: float | None = None) -> list[Binding]:

@@ -22,12 +22,16 @@ class ExchangeInfo:
         kind: `direct`, `fanout` or `topic`.
         alternate: The exchange that gets the messages which match no binding, or "".
         bindings: The number of bindings whose source it is.
+        auto_delete: Whether it is deleted when its last binding is removed.
+        internal: Whether it rejects publishes, and gets messages only from other exchanges and from dead-lettering.
     """
 
     name: str
     kind: ExchangeKind
     alternate: str
     bindings: int
+    auto_delete: bool = False
+    internal: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +95,7 @@ class ExchangeMethods(ABC):
         await self._call_exchanges("DeleteExchange", pb.DeleteExchangeRequest(name=name), timeout)
 
     async def exchange_info(self, name: str, *, timeout: float | None = None) -> ExchangeInfo:
-        """Return the kind and the alternate of an exchange.
+        """Return the kind, the alternate and the flags of an exchange.
 
         Args:
             name: The name of the exchange.
@@ -101,7 +105,8 @@ class ExchangeMethods(ABC):
             BrokerError: with the reason `EXCHANGE_NOT_FOUND`, if the exchange does not exist.
         """
         found = (await self._call_exchanges("GetExchange", pb.GetExchangeRequest(name=name), timeout)).exchange
-        return ExchangeInfo(found.name, kind_from_proto(found.kind), found.alternate, found.bindings)
+        kind = kind_from_proto(found.kind)
+        return ExchangeInfo(found.name, kind, found.alternate, found.bindings, found.auto_delete, found.internal)
 
     async def bindings(self, *, exchange: str = "", queue: str = "", timeout: float | None = None) -> list[Binding]:
         """Return the bindings to named exchanges that the user may see.

@@ -37,13 +37,22 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
     """
     for name, exchange in wanted.exchanges.items():
         has, alternate = current.exchanges.get(name), exchange.get("alternate", "")
+        is_internal = exchange.get("internal", False)
         if has is None:
-            create = pb.CreateExchangeRequest(name=name, kind=kind_to_proto(exchange["kind"]), alternate=alternate)
-            yield Change(f"create exchange {name}", "Exchanges.CreateExchange", create)
+            kind = kind_to_proto(exchange["kind"])
+            create = pb.CreateExchangeRequest(name=name, kind=kind, alternate=alternate, internal=is_internal)
+            yield Change(
+                f"create exchange {name}", "Exchanges.CreateExchange", create, "internal" if is_internal else ""
+            )
         elif has["kind"] != exchange["kind"]:
             raise InvalidDefinitions(
                 f"exchange {name}: kind cannot change from {has['kind']}; "
                 "make another exchange, or delete this one first"
+            )
+        elif has.get("internal", False) != is_internal:
+            raise InvalidDefinitions(
+                f"exchange {name}: internal cannot change from {str(not is_internal).lower()}; "
+                "correct the file, or delete this exchange first"
             )
         elif has.get("alternate", "") != alternate:
             update = pb.UpdateExchangeRequest(name=name, alternate=alternate)

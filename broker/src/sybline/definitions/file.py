@@ -235,6 +235,7 @@ _USER: Final[_Schema] = {
     "password_hash": _Entry.as_text,
     "disabled": _Entry.as_boolean,
 }
+_EXCHANGE: Final[_Schema] = {"kind": _Entry.as_text, "alternate": _Entry.as_text, "internal": _Entry.as_boolean}
 _BINDING: Final[_Schema] = {"routing_key": _Entry.as_text, "queue": _Entry.as_text, "exchange": _Entry.as_text}
 _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
 
@@ -260,7 +261,7 @@ def _read_queue(entry: _Entry) -> Definition:
 
 
 def _read_exchange(entry: _Entry) -> Definition:
-    exchange = _read_fields(entry, {"kind": _Entry.as_text, "alternate": _Entry.as_text, "bindings": _read_bindings})
+    exchange = _read_fields(entry, {**_EXCHANGE, "bindings": _read_bindings})
     if exchange.get("kind") not in KINDS:
         raise entry.error(f"kind must be one of {', '.join(KINDS)}", at="kind" if "kind" in exchange else None)
     return exchange

@@ -104,7 +104,8 @@ class Definitions:
                 managers["exchanges", each.name] = "the program that declared it"
                 continue
             alternate = {"alternate": each.alternate} if each.alternate else {}
-            defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, "bindings": []}
+            internal = {"internal": True} if each.internal else {}
+            defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, **internal, "bindings": []}
         for binding in bindings:
             fields = {
                 "routing_key": binding.routing_key,

@@ -79,14 +79,16 @@ class GetExchangeResponse(_message.Message):
     def __init__(self, exchange: _Optional[_Union[Exchange, _Mapping]] = ...) -> None: ...
 
 class CreateExchangeRequest(_message.Message):
-    __slots__ = ("name", "kind", "alternate")
+    __slots__ = ("name", "kind", "alternate", "internal")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    INTERNAL_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ...) -> None: ...
+    internal: bool
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., internal: _Optional[bool] = ...) -> None: ...
 
 class CreateExchangeResponse(_message.Message):
     __slots__ = ()

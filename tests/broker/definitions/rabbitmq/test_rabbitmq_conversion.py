@@ -201,7 +201,6 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
         ({"bindingz": []}, "section bindingz", "unknown"),
         ({"exchanges": [{"name": "a/b", "type": "topic"}]}, "exchange a/b", "must not contain '/'"),
         ({"exchanges": [{"name": "sybline", "type": "topic"}]}, "exchange sybline", "rename"),
-        ({"exchanges": [{"name": "e", "type": "topic", "internal": True}]}, "exchange e", "not internal"),
         (
             {"bindings": [binding("amq.topic", "#.a.#.b.#")]},
             "binding of queue q to amq.topic with the key #.a.#.b.#",
@@ -217,6 +216,15 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
 )
 def test_nothing_is_left_out_in_silence(sections: dict[str, Any], item: str, reason: str) -> None:
     assert reason in imported({"queues": [{"name": "q"}], **sections})[1][item]
+
+
+def test_an_internal_exchange_stays_internal_and_a_difference_from_the_cluster_is_listed() -> None:
+    export = {"exchanges": [{"name": "e", "type": "topic", "internal": True}]}
+    wanted, reasons = imported(export)
+    assert (wanted.exchanges, reasons) == ({"e": {"kind": "topic", "internal": True, "bindings": []}}, {})
+    ordinary = {"e": {"kind": "topic", "bindings": []}}
+    wanted, reasons = imported(export, replace(EMPTY, exchanges=ordinary))
+    assert (wanted.exchanges, "accepts publishes" in reasons["exchange e"]) == (ordinary, True)
 
 
 def test_what_the_cluster_has_stays_as_it_is() -> None:

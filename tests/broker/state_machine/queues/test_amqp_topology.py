@@ -170,6 +170,13 @@ def test_an_internal_exchange_gets_messages_only_from_another_exchange(replicas:
     assert (publish(replicas, "out", "k"), replicas.stats("q").ready) == (None, 2)
 
 
+@pytest.mark.parametrize("name", ["plain", "amq.fanout"])
+def test_an_exchange_that_accepts_publishes_does_not_match_an_internal_one(replicas: Replicas, name: str) -> None:
+    apply_all(replicas, DeclareExchange(replicas.root, "plain", "fanout"))
+    reply = replicas.apply(DeclareExchange(replicas.root, name, "fanout", is_internal=True))
+    assert reason_of(reply) is Reason.EXCHANGE_EXISTS
+
+
 # --- queues ---
 def test_each_death_remembers_how_the_message_first_came_to_its_queue(replicas: Replicas) -> None:
     root = replicas.root

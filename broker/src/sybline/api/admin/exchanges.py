@@ -106,7 +106,8 @@ class ExchangeAdministration:
         except ValueError as error:
             raise invalid("kind", str(error)) from error
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
-        await self._gate.execute(call, DeclareExchange(call.caller, request.name, kind, request.alternate))
+        command = DeclareExchange(call.caller, request.name, kind, request.alternate, is_internal=request.internal)
+        await self._gate.execute(call, command)
         return b""
 
     async def update_exchange(self, call: Call, request: pb.UpdateExchangeRequest) -> bytes:

@@ -143,9 +143,8 @@ class RabbitTopology:
             raise ValueError(f"it belongs to RabbitMQ; of its own exchanges, Sybline has {', '.join(PREDECLARED)}")
         if name == ROUTING_KEYS_ALIAS:
             raise ValueError("over AMQP, this name stands for the routing keys of queues; rename the exchange")
-        self._define_exchange(name, exchange_kind(exchange.type, exchange.arguments), exchange.arguments)
-        if exchange.internal:
-            self._note(item, "it is not internal here; the imported roles may not publish to it, but other roles may")
+        kind = exchange_kind(exchange.type, exchange.arguments)
+        self._define_exchange(name, kind, exchange.arguments, is_internal=exchange.internal)
         if exchange.auto_delete:
             self._note(item, "it is not auto-delete here; delete it when you no longer need it")
         elif not exchange.durable:
@@ -153,9 +152,12 @@ class RabbitTopology:
         for key in (key for key in exchange.arguments if key not in (ALTERNATE, "x-delayed-type")):
             self._note(item, explain_unused(key))
 
-    def _define_exchange(self, name: str, kind: str, arguments: Mapping[str, Any]) -> None:
+    def _define_exchange(
+        self, name: str, kind: str, arguments: Mapping[str, Any], *, is_internal: bool = False
+    ) -> None:
         alternate = alternate_exchange({**self._policies.find(name, EXCHANGE), **arguments})
-        defined: Definition = {"kind": kind, **({"alternate": alternate} if alternate else {}), "bindings": []}
+        options = {"alternate": alternate, "internal": is_internal}
+        defined: Definition = {"kind": kind, **{key: value for key, value in options.items() if value}, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
@@ -164,6 +166,9 @@ class RabbitTopology:
         if alternate and has.get("alternate") != alternate:
             reason = f"the cluster has it without the alternate {alternate}; set that with `sybline exchanges update`"
             self._note(f"exchange {name}", reason)
+        if name in self._exported_exchanges and has.get("internal", False) != is_internal:
+            what = "an ordinary exchange, which accepts" if is_internal else "an internal exchange, which rejects"
+            self._note(f"exchange {name}", f"the cluster has it as {what} publishes; delete that one and import again")
 
     def _check_targets(self) -> None:
         """Report dead-letter and alternate exchanges that the cluster will not have."""

@@ -11,7 +11,7 @@ class DeclareExchange(Command, frozen=True, tag=80):
     name: str
     kind: ExchangeKind
     alternate: str = ""  # The exchange that gets the messages which match no binding.
-    # These three apply to a new exchange, and match any existing one.
+    # These three apply to a new exchange. They match any existing one, except that `is_internal` needs an internal one.
     auto_delete: bool = False  # It is deleted when its last binding is removed.
     is_internal: bool = False  # It gets messages only from other exchanges and from dead-lettering.
     declaration: bytes = b""  # As in `DeclareQueue`.

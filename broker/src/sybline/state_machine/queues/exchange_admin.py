@@ -44,6 +44,8 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
     existing = state.exchanges.find(command.name)
     if existing is not None and existing.kind != command.kind:
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("kind", existing.kind, command.kind))
+    if existing is not None and command.is_internal and not existing.traits.is_internal:
+        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("internal", "false", "true"))
     if existing is None or command.name not in state.exchanges.named:
         if len(state.exchanges.named) >= limits.EXCHANGES_MAX:
             return Rejected(Reason.LIMIT, "exchanges", (limits.EXCHANGES_MAX,))
