@@ -120,6 +120,16 @@ async def test_publishing_needs_the_permission_on_the_exchange_and_key(member: A
     assert counts(member) == (2, 0)
 
 
+async def test_publishes_read_behind_a_denied_one_are_stored_and_never_confirmed(member: Amqp) -> None:
+    """docs/amqp-differences.md lists this."""
+    await with_queue(member)
+    channel = await (await connect_with(member, {PUBLISH: ["q"]})).channel()
+    await channel.call("confirm.select")
+    channel.publish("denied", b"1")
+    channel.publish("q", b"2")
+    assert (ending(await channel.receive()), counts(member)) == (("channel", 403), (1, 0))
+
+
 async def test_publishing_to_a_queue_by_its_name_gets_around_no_deny_of_its_key(member: Amqp) -> None:
     """R-9."""
     member.api.log.apply(DeclareQueue(member.api.admin, "q", "key", 10, 0, dead_letter=False))
