@@ -137,6 +137,15 @@ async def test_an_ordinary_exchange_of_an_administrator_cannot_be_declared_inter
     assert (await channel.ask("exchange.declare", exchange="x", internal=True))["reply_code"] == 406
 
 
+async def test_an_exchange_that_is_its_own_alternate_does_not_block_definitions(
+    channel: Channel, typed: Typed, tmp_path: Path
+) -> None:
+    await channel.call("exchange.declare", exchange="x", arguments={"alternate-exchange": "x"})
+    (file := tmp_path / "cluster.yaml").write_text("queues: {new: {}}")
+    status, printed = await typed(f"definitions apply {file}")
+    assert status == 0, printed
+
+
 async def test_definitions_leave_exclusive_queues_and_auto_delete_exchanges_alone(
     api: Api, channel: Channel, typed: Typed, tmp_path: Path
 ) -> None:

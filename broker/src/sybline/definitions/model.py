@@ -103,7 +103,8 @@ class Definitions:
             if each.auto_delete:
                 managers["exchanges", each.name] = "the program that declared it"
                 continue
-            alternate = {"alternate": each.alternate} if each.alternate else {}
+            # Over AMQP, an exchange can be its own alternate. That has no effect, and CreateExchange rejects it.
+            alternate = {"alternate": each.alternate} if each.alternate not in ("", each.name) else {}
             internal = {"internal": True} if each.internal else {}
             defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, **internal, "bindings": []}
         for binding in bindings:

@@ -227,6 +227,20 @@ def test_an_internal_exchange_stays_internal_and_a_difference_from_the_cluster_i
     assert (wanted.exchanges, "accepts publishes" in reasons["exchange e"]) == (ordinary, True)
 
 
+def test_a_policy_gives_its_alternate_to_built_in_exchanges_and_not_to_the_alternate_itself() -> None:
+    everything = policy("all", {"alternate-exchange": "rest"}, pattern=".*")
+    wanted, _ = imported({"exchanges": [{"name": "rest", "type": "fanout"}], "policies": [everything]})
+    alternates = {name: each.get("alternate") for name, each in wanted.exchanges.items()}
+    assert alternates == {"rest": None, "amq.direct": "rest", "amq.fanout": "rest", "amq.topic": "rest"}
+
+
+def test_an_exchange_that_is_auto_delete_in_the_cluster_is_listed_with_its_bindings() -> None:
+    current = replace(EMPTY, managers={("exchanges", "e"): "a program"})
+    export = {"queues": [{"name": "q"}], "exchanges": [{"name": "e", "type": "direct"}], "bindings": [binding("e")]}
+    wanted, reasons = imported(export, current)
+    assert (wanted.exchanges, [*reasons]) == ({}, ["exchange e", "binding of queue q to e"])
+
+
 def test_what_the_cluster_has_stays_as_it_is() -> None:
     own = {"routing_key": "own", "queue": "q"}
     current = replace(

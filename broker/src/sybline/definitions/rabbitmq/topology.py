@@ -53,7 +53,9 @@ class RabbitTopology:
         self._current = current
         self._policies = RabbitPolicies(export)
         self._exported_exchanges = {each.name for each in export.exchanges}
-        for exchange in export.exchanges:
+        # An export leaves out the built-in exchanges, but policies match them too.
+        built_in = (RabbitExchange(name=name, type=kind) for name, kind in PREDECLARED.items())
+        for exchange in (*export.exchanges, *built_in):
             try:
                 self._add_exchange(exchange)
             except ValueError as error:
@@ -137,8 +139,10 @@ class RabbitTopology:
     # --- exchanges ---
     def _add_exchange(self, exchange: RabbitExchange) -> None:
         name, item = exchange.name, f"exchange {exchange.name}"
-        if not name or name in PREDECLARED:
-            return  # AMQP clients always find it, and it is created with its first binding.
+        if not name or name in PREDECLARED:  # AMQP clients always find it, and it is created with its first binding.
+            if name and ALTERNATE in self._policies.find(name, EXCHANGE):
+                self._define_exchange(name, PREDECLARED[name], {})
+            return
         if name.startswith("amq."):
             raise ValueError(f"it belongs to RabbitMQ; of its own exchanges, Sybline has {', '.join(PREDECLARED)}")
         if name == ROUTING_KEYS_ALIAS:
@@ -155,7 +159,11 @@ class RabbitTopology:
     def _define_exchange(
         self, name: str, kind: str, arguments: Mapping[str, Any], *, is_internal: bool = False
     ) -> None:
+        if manager := self._current.managers.get(("exchanges", name)):
+            raise ValueError(f"the cluster has an exchange of this name, which belongs to {manager}")
         alternate = alternate_exchange({**self._policies.find(name, EXCHANGE), **arguments})
+        if alternate == name:  # A policy for all exchanges also matches their alternate, where it has no effect.
+            alternate = ""
         options = {"alternate": alternate, "internal": is_internal}
         defined: Definition = {"kind": kind, **{key: value for key, value in options.items() if value}, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
