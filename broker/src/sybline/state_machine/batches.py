@@ -5,13 +5,12 @@ A batch has the same effect as its commands applied one after the other, and eac
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine.access import authenticate
-from sybline.state_machine.accounts.login import record_use
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, Enqueue, EnqueueBatch, EnqueueFrame, EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
 from sybline.state_machine.labels import exchanges_of, marks_of
@@ -23,7 +22,6 @@ from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
 
 Execute: TypeAlias = Callable[[State, Meta, AnyCommand], AnyReply]  # Decides one command and carries it out.
-_NO_RUN: Final = ()
 
 
 def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, execute: Execute) -> Decision:
@@ -57,28 +55,28 @@ def _plain_count(command: Enqueue) -> int:
     """Return the number of messages if the publish is one well-formed run without special rules, or else 0."""
     if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
         return 0
+    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges[1:]):
+        return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
-    has_columns = type(command) is EnqueueFrame and (
-        command.sizes or command.marks or len(command.exchanges) not in (0, len(command.routing_keys))
-    )
-    return run.count if is_whole and not run.key_number and not has_columns else 0
+    return run.count if is_whole and not run.key_number else 0
 
 
 class _Appender:
-    """The fast path of a batch: it stores consecutive publishes with the same user, key and size as one run.
+    """The fast path of a batch: it stores consecutive publishes with the same queues and size as one run.
 
     It only accepts. Whatever it declines goes to the rules of `publishing.py`, which decide every rejection.
     """
 
-    __slots__ = ("_count", "_index", "_kind", "_position", "_queues", "_room", "_size_bytes", "_state", "stored")
+    __slots__ = ("_count", "_index", "_position", "_queues", "_room", "_routes", "_size_bytes", "_state", "stored")
 
     def __init__(self, state: State, index: int) -> None:
         self._state = state
         self._index = index
         self.stored = Enqueued(index)
-        self._kind: tuple[object, ...] = _NO_RUN  # What all publishes of the open run have in common.
-        self._queues: Sequence[Queue] = ()
+        # Publishes change neither permissions nor bindings, so a batch checks each user and destination once.
+        self._routes: dict[tuple[object, ...], Sequence[Queue]] = {}
+        self._queues: Sequence[Queue] = ()  # Those of the open run.
         self._position = self._count = self._size_bytes = self._room = 0
 
     def add(self, command: Enqueue, number: int) -> bool:
@@ -86,29 +84,31 @@ class _Appender:
         state, caller, run = self._state, command.caller, command.runs[0]
         if authenticate(state, caller) is not None:
             return False
-        kind = (caller.user, command.destination(0), run.size_bytes, command.batch, type(command))
-        if kind != self._kind:
-            self._begin_run(command, number)
-            self._kind = kind
+        route = (caller.user, command.destination(0), command.batch, type(command))
+        queues = self._routes.get(route)
+        if queues is None:
+            queues = self._routes[route] = _find_plain_queues(state, command)
+        if queues is not self._queues or run.size_bytes != self._size_bytes:
+            self._begin_run(queues, run.size_bytes, number)
         if run.count > self._room:
             return False
         if type(command) is EnqueueFrame and command.producer:
-            producers = state.producers
-            if not command.sequence > command.after == producers.last_sequence(caller.user, command.producer):
+            after, sequence = command.after, command.sequence
+            if not state.producers.advance(caller.user, command.producer, after, sequence, state.now_ms):
                 return False
-            producers.remember(caller.user, command.producer, command.sequence, self.stored, state.now_ms)
         self._count += run.count
         self._room -= run.count
-        record_use(state, caller)
+        state.sessions.use(caller.consumer, state.now_ms)
         return True
 
-    def _begin_run(self, command: Enqueue, number: int) -> None:
+    def _begin_run(self, queues: Sequence[Queue], size_bytes: int, number: int) -> None:
         self.end_run()
-        (exchange, key), size_bytes = command.destination(0), command.runs[0].size_bytes
-        if check_key(self._state, command.caller, key, action_of(command), exchange) is None:
-            self._queues = self._state.route(exchange, key) or ()
-            self._room = min([queue.room(size_bytes) if queue.is_plain else 0 for queue in self._queues], default=0)
-            self._position, self._size_bytes = self._index * limits.BATCH_MESSAGES_MAX + number, size_bytes
+        self._queues, self._size_bytes = queues, size_bytes
+        self._position = self._index * limits.BATCH_MESSAGES_MAX + number
+        if len(queues) == 1:
+            self._room = queues[0].room(size_bytes)
+        elif queues:
+            self._room = min([queue.room(size_bytes) for queue in queues])
 
     def end_run(self) -> None:
         """Append the open run to its queues."""
@@ -116,7 +116,20 @@ class _Appender:
             for queue in self._queues:
                 queue.enter(self._position, self._count, self._size_bytes, self._state.now_ms)
                 queue.counters.published += self._count
-        self._kind, self._count, self._room = _NO_RUN, 0, 0
+        self._queues = ()
+        self._count = self._room = 0
+
+
+def _find_plain_queues(state: State, command: Enqueue) -> Sequence[Queue]:
+    """Return the queues of a publish's only destination, or () if it is rejected or one of them has a policy."""
+    exchange, key = command.destination(0)
+    if check_key(state, command.caller, key, action_of(command), exchange) is not None:
+        return ()
+    queues = state.route(exchange, key) or ()
+    for queue in queues:
+        if not queue.is_plain:
+            return ()
+    return queues
 
 
 def count_published(command: AnyCommand) -> int:

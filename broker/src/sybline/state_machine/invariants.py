@@ -44,7 +44,7 @@ def _check_lists(queue: Queue) -> None:
         assert found == sorted(found), "ranges are sorted"
         assert sum(stop - start for start, stop in found) == spans.messages
     for level in queue.levels:
-        fresh = [(run.key, run.key + run.messages) for run in level.fresh.iterate()]
+        fresh = [(run.key, run.end) for run in level.fresh.iterate()]
         assert fresh == sorted(fresh), "runs are sorted"
         assert sum(stop - start for start, stop in fresh) == level.fresh.messages
         assert len(fresh) == len(level.fresh)

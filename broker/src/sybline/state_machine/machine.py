@@ -37,7 +37,7 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
     reply = decided if isinstance(decided, Reply) else decided()
     caller: commands.Caller | None = getattr(command, "caller", None)
     if caller is not None and state.version >= 2:
-        login.record_use(state, caller)
+        state.sessions.use(caller.consumer, state.now_ms)
     return reply
 
 

@@ -254,6 +254,13 @@ class Table(Generic[K, V]):
         elif alone or chunk is not self._last_chunk() or next(reversed(chunk.rows)) != key:
             self.put(key, self.remove(key), alone=alone)
 
+    def renew(self, key: K, value: V) -> None:
+        """Replace the value of a row that has a page for itself, and move it to the end."""
+        chunk = self._chunk_of[key]
+        chunk.changes()
+        chunk.rows[key] = value
+        self._chunks.move_to_end(chunk.number)
+
     def clear(self) -> None:
         """Remove everything."""
         self._chunks.clear()

@@ -60,7 +60,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
             sessions.extend(session, command.resume_token_hash, grace_ms)
         sessions.accept(session, command.token_hash, expires_ms, now_ms)
         if state.version >= 2:
-            sessions.use(session, now_ms)
+            sessions.use(session.consumer, now_ms)
         return SessionOpened(session.consumer, expires_ms, resumed is not None)
 
     return change
@@ -87,7 +87,7 @@ def _decide_first_checkout(state: State, command: Checkout) -> Decision:
 
     def change() -> AnyReply:
         end(state, evicted)
-        record_use(state, login)
+        state.sessions.use(login.consumer, state.now_ms)
         parent = sessions.get(login.consumer)
         if parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
             session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
@@ -125,13 +125,6 @@ def _with_session_row(state: State, command: Checkout | Renew, decided: Decision
         return decided()
 
     return change
-
-
-def record_use(state: State, caller: Caller) -> None:
-    """Record that the caller's session is not idle (S-8)."""
-    session = state.sessions.get(caller.consumer)
-    if session is not None:
-        state.sessions.use(session, state.now_ms)
 
 
 def _check_fresh(state: State, command: OpenSession) -> None:

@@ -68,10 +68,11 @@ class Session:
 class Sessions:
     """All sessions, by consumer, by token and by user."""
 
-    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_children", "_connected", "_dues")
+    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_children", "_connected", "_dues", "_rows")
 
     def __init__(self) -> None:
-        self._by_consumer: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
+        self._rows: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
+        self._by_consumer: dict[bytes, Session] = {}  # Every command looks its caller up, which is slower in a Table.
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
@@ -83,7 +84,7 @@ class Sessions:
         return len(self._by_consumer)
 
     def __iter__(self) -> Iterator[Session]:
-        return iter(self._by_consumer.values())
+        return iter(self._rows.values())
 
     def get(self, consumer: bytes) -> Session | None:
         """Return the session of a consumer, live or within its resume window."""
@@ -120,11 +121,12 @@ class Sessions:
     ) -> Session:
         """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
         session = Session(user, consumer, connection, parent)
-        self._by_consumer.put(consumer, session)
+        self._rows.put(consumer, session)
         self._index(session)
         return session
 
     def _index(self, session: Session) -> None:
+        self._by_consumer[session.consumer] = session
         self._by_user.setdefault(session.user, {})[session.consumer] = session
         if session.connection is not None:
             self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
@@ -133,7 +135,7 @@ class Sessions:
 
     def accept(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
         """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
-        self._by_consumer.changes(session.consumer)
+        self._rows.changes(session.consumer)
         session.tokens[token_hash] = until_ms
         self._by_token[token_hash] = session
         if len(session.tokens) > limits.TOKENS_PER_SESSION_MAX:
@@ -144,15 +146,16 @@ class Sessions:
         if not session.due_ms or next_end_ms < session.due_ms:
             self.schedule(session, next_end_ms)
 
-    def use(self, session: Session, now_ms: int) -> None:
-        """Record that the session is in use."""
-        if now_ms - session.used_ms >= USE_GRAIN_MS:
-            self._by_consumer.changes(session.consumer)
+    def use(self, consumer: bytes, now_ms: int) -> None:
+        """Record that the consumer's session, if it has one, is not idle (S-8)."""
+        session = self._by_consumer.get(consumer)
+        if session is not None and now_ms - session.used_ms >= USE_GRAIN_MS:
+            self._rows.changes(consumer)
             session.used_ms = now_ms
 
     def extend(self, session: Session, token_hash: bytes, until_ms: int) -> None:
         """Keep a token valid until at least `until_ms`, and make it the newest (S-7)."""
-        self._by_consumer.changes(session.consumer)
+        self._rows.changes(session.consumer)
         session.tokens[token_hash] = max(session.tokens.pop(token_hash), until_ms)
         session.live_until_ms = max(session.live_until_ms, until_ms)
 
@@ -169,7 +172,8 @@ class Sessions:
 
     def remove(self, session: Session) -> None:
         """Remove a session with all its tokens."""
-        self._by_consumer.remove(session.consumer)
+        self._rows.remove(session.consumer)
+        del self._by_consumer[session.consumer]
         self._forget_tokens(session)
         _unindex(self._by_user, session.user, session)
         if session.connection is not None:
@@ -185,7 +189,7 @@ class Sessions:
 
     def schedule(self, session: Session, due_ms: int) -> None:
         """Schedule the session's next expiry check."""
-        self._by_consumer.changes(session.consumer)
+        self._rows.changes(session.consumer)
         session.due_ms = due_ms
         heappush(self._dues, (due_ms, session.consumer))
 
@@ -212,17 +216,17 @@ class Sessions:
     # --- checkpoints ---
     def dump(self) -> bytes:
         """Return all sessions, in order."""
-        return self._by_consumer.dump()
+        return self._rows.dump()
 
     def capture(self, capture: Capture) -> bytes:
         """Include all sessions and return the numbers of their pages."""
-        return self._by_consumer.capture(capture)
+        return self._rows.capture(capture)
 
     @classmethod
     def load_pages(cls, pages: bytes, reader: PageReader) -> "Sessions":
         """Return the sessions in pages."""
         sessions = cls()
-        sessions._by_consumer.load(pages, reader, _decode)
+        sessions._rows.load(pages, reader, _decode)
         sessions._compute()
         return sessions
 
@@ -236,6 +240,7 @@ class Sessions:
     def check_invariants(self) -> None:
         """Raise AssertionError when the tables contradict each other."""
         assert len(self) <= limits.SESSIONS_MAX
+        assert self._by_consumer == dict(self._rows.items())
         assert sum(map(len, self._by_user.values())) == len(self)
         assert sum(len(session.tokens) for session in self) == len(self._by_token)
         connected = {consumer for of_process in self._connected.values() for consumer in of_process}

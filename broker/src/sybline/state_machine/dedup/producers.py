@@ -60,16 +60,25 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
         """Record a frame that is applied now."""
         name = _name(user, producer)
-        rejected: list[tuple[int, AnyReply]] = []
         row = self.rows.get(name)
-        if row is not None:
-            rejected = row.refused
-            self.rows.move_to_end(name)
-        elif len(self.rows) >= limits.PRODUCERS_MAX:
-            self.rows.remove(next(iter(self.rows)))
+        rejected = [] if row is None else row.refused
         if not isinstance(reply, Enqueued):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
+        if row is not None:
+            self.rows.renew(name, ProducerRow(sequence, now_ms, rejected))
+            return
+        if len(self.rows) >= limits.PRODUCERS_MAX:
+            self.rows.remove(next(iter(self.rows)))
         self.rows.put(name, ProducerRow(sequence, now_ms, rejected), alone=True)
+
+    def advance(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
+        """Record a frame that is stored whole, or return False if it is not the next one of a known producer."""
+        name = _name(user, producer)
+        row = self.rows.get(name)
+        if row is None or not sequence > after == row.sequence:
+            return False
+        self.rows.renew(name, ProducerRow(sequence, now_ms, row.refused))
+        return True
 
     def forget_user(self, user: str) -> None:
         """Drop the producers of a user that is deleted (U-3)."""

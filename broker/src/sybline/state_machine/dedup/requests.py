@@ -72,13 +72,14 @@ class _ProcessReplies:
 
 
 def _weight(reply: AnyReply) -> int:
-    if isinstance(reply, Replies):
-        return sum(map(_weight, reply.replies))
-    if isinstance(reply, CheckedOut):
-        return 1 + len(reply.deliveries)
-    if isinstance(reply, AckResult):
-        return 1 + len(reply.failed)
-    return 1
+    replies = reply.replies if type(reply) is Replies else (reply,)
+    weight = len(replies)
+    for each in replies:
+        if type(each) is CheckedOut:
+            weight += len(each.deliveries)
+        elif type(each) is AckResult:
+            weight += len(each.failed)
+    return weight
 
 
 _decoder = msgpack.Decoder(list[ProcessRow])

@@ -8,6 +8,7 @@ D-4).
 
 from bisect import bisect_right
 from collections.abc import Callable
+from functools import partial
 from typing import TypeAlias
 
 from sybline import limits
@@ -29,11 +30,11 @@ _Step: TypeAlias = Callable[[MessageRange], None]
 class _Classification:
     """Classifies the messages of a command by whether the consumer may ack, nack or reject them."""
 
-    __slots__ = ("_consumer", "_failed", "_named", "_repeated", "_scope", "_state", "former", "leased", "queue")
+    __slots__ = ("_consumer", "_failed", "_named", "_queue", "_repeated", "_scope", "_state", "former", "leased")
 
     def __init__(self, state: State, queue: Queue, consumer: bytes, outcome: Outcome) -> None:
         self._state = state
-        self.queue = queue
+        self._queue = queue
         self._consumer = consumer
         self._scope = scope_of(queue.number, outcome)
         self.leased: list[MessageRange] = []  # leased by the consumer
@@ -46,7 +47,7 @@ class _Classification:
         """Classify messages with consecutive keys and positions."""
         shift, end = position - key, key + messages
         while key < end:
-            stop, span = self.queue.leased.part(key, end)
+            stop, span = self._queue.leased.part(key, end)
             if span is None:
                 self._add_unleased(key, stop, shift)
             elif span.holder == self._consumer:
@@ -56,29 +57,9 @@ class _Classification:
                 self._miss(key + shift, stop - key, Reason.LEASE_LOST)
             key = stop
 
-    def add_if_all_leased(self, ranges: tuple[PositionRange, ...]) -> bool:
-        """Classify the messages in key order if the consumer leases them all. Otherwise change nothing.
-
-        Moved messages have scattered positions and consecutive keys, so this finds far fewer ranges than `add`.
-        """
-        if sum([each.count for each in ranges]) > self.queue.leased.messages:
-            return False
-        positions = [position for each in ranges for position in range(each.position, each.position + each.count)]
-        leased = []
-        for first, end in self.queue.moves.key_spans(positions):
-            key = first
-            while key < end:
-                key, span = self.queue.leased.part(key, end)
-                if span is None or span.holder != self._consumer:
-                    return False
-                leased.append(span)
-        self.leased += leased
-        self._named += [(each.position, each.count) for each in ranges]
-        return True
-
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
-            stop, span = self.queue.returned_part(key, end)
+            stop, span = self._queue.returned_part(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
                 self._miss(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
@@ -101,7 +82,7 @@ class _Classification:
             return reply
 
         def change() -> AnyReply:
-            state, queue = self._state, self.queue
+            state, queue = self._state, self._queue
             for span in self.leased:
                 queue.end_lease(span)
                 leased(span)
@@ -118,28 +99,61 @@ class _Classification:
 
 def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
     """Decide Ack and BatchAck."""
-    action = Action.BATCH_ACK if command.batch else Action.ACK
-    classified = _classify(state, command, action, Outcome.ACKED)
-    if isinstance(classified, Rejected):
-        return classified
-    queue = classified.queue
-
-    def settle(span: MessageRange) -> None:
-        queue.counters.settled += span.count
-        queue.leave(span.key, span.count, span.size_bytes)
-
+    queue = _find_queue(state, command, Action.BATCH_ACK if command.batch else Action.ACK)
+    if isinstance(queue, Rejected):
+        return queue
+    # An ack that is not remembered needs no classification if its consumer leases all messages, as is usual.
+    if command.is_final and (spans := _find_all_leased(queue, command)):
+        return partial(_ack_leased, state, queue, spans)
+    settle = partial(_settle, queue)
+    classified = _classify(state, queue, command, Outcome.ACKED)
     return classified.decision(leased=settle, former=settle, is_final=command.is_final)
+
+
+def _find_all_leased(queue: Queue, command: Ack) -> list[MessageRange] | None:
+    """Return the messages in key order, or None unless the caller leases them all."""
+    if not queue.moves:
+        bounds = [(each.position, each.position + each.count) for each in command.ranges]
+    elif sum([each.count for each in command.ranges]) <= queue.leased.messages:
+        # Moved messages have scattered positions and consecutive keys, so there are far fewer ranges of keys.
+        positions = [at for each in command.ranges for at in range(each.position, each.position + each.count)]
+        bounds = queue.moves.key_spans(positions)
+    else:
+        return None
+    spans = []
+    for first, end in bounds:
+        key = first
+        while key < end:
+            key, span = queue.leased.part(key, end)
+            if span is None or span.holder != command.caller.consumer:
+                return None
+            spans.append(span)
+    return spans
+
+
+def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyReply:
+    messages = 0
+    for span in spans:
+        messages += span.count
+        queue.end_lease(span)
+        _settle(queue, span)
+    dead_letters.room_made(state, queue)
+    return AckResult(messages, ())
+
+
+def _settle(queue: Queue, span: MessageRange) -> None:
+    queue.counters.settled += span.count
+    queue.leave(span.key, span.count, span.size_bytes)
 
 
 def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     """Decide Nack and BatchNack, and the requeuing of messages that never reached the consumer."""
     if command.undelivered:
         return _decide_undelivered(state, command)
-    action = Action.BATCH_ACK if command.batch else Action.ACK
-    classified = _classify(state, command, action, Outcome.NACKED)
-    if isinstance(classified, Rejected):
-        return classified
-    queue = classified.queue
+    queue = _find_queue(state, command, Action.BATCH_ACK if command.batch else Action.ACK)
+    if isinstance(queue, Rejected):
+        return queue
+    classified = _classify(state, queue, command, Outcome.NACKED)
     if command.delays_ms and not (len(command.delays_ms) == len(command.ranges) and min(command.delays_ms) >= 0):
         raise ValueError("malformed delays")
 
@@ -173,17 +187,18 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
 
 
 def _decide_undelivered(state: State, command: Nack) -> Decision:
-    classified = _classify(state, command, Action.GET_MESSAGES, Outcome.NACKED)
-    if isinstance(classified, Rejected):
-        return classified
+    queue = _find_queue(state, command, Action.GET_MESSAGES)
+    if isinstance(queue, Rejected):
+        return queue
+    classified = _classify(state, queue, command, Outcome.NACKED)
     if not classified.leased:
         return Done(changed=False)
 
     def change() -> AnyReply:
         for span in classified.leased:
-            classified.queue.end_lease(span)
+            queue.end_lease(span)
             span.holder = b""
-            leasing.requeue(state, classified.queue, span)
+            leasing.requeue(state, queue, span)
         return Done()
 
     return change
@@ -191,19 +206,18 @@ def _decide_undelivered(state: State, command: Nack) -> Decision:
 
 def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
     """Decide Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
-    classified = _classify(state, command, Action.BATCH_ACK, Outcome.DISCARDED)
-    if isinstance(classified, Rejected):
-        return classified
+    queue = _find_queue(state, command, Action.BATCH_ACK)
+    if isinstance(queue, Rejected):
+        return queue
 
     def discard(span: MessageRange) -> None:
-        dead_letters.discard(state, classified.queue, span, DISCARDED)
+        dead_letters.discard(state, queue, span, DISCARDED)
 
-    return classified.decision(leased=discard, former=discard)
+    return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 
 
-def _classify(
-    state: State, command: Ack | Nack | Discard, action: Action, outcome: Outcome
-) -> Rejected | _Classification:
+def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> Queue | Rejected:
+    """Return the queue of a command that is permitted and well-formed."""
     rejected = authorise(state, command.caller, action, (command.queue,))
     if rejected is not None:
         return rejected
@@ -211,11 +225,11 @@ def _classify(
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     _check_ranges(command.ranges)
+    return queue
+
+
+def _classify(state: State, queue: Queue, command: Ack | Nack | Discard, outcome: Outcome) -> _Classification:
     classification = _Classification(state, queue, command.caller.consumer, outcome)
-    # The order and the bounds of the ranges matter to every command but an ack that is not remembered.
-    is_unordered = type(command) is Ack and command.is_final and len(queue.moves) > 0
-    if is_unordered and classification.add_if_all_leased(command.ranges):
-        return classification
     for item in command.ranges:
         for key_range in queue.moves.by_position(item.position, item.count):
             classification.add(*key_range)

@@ -73,12 +73,12 @@ class DelayedRanges(RangeSet):
 
     def add(self, span: MessageRange) -> None:
         super().add(span)
-        chunk = cast(_DelayedChunk, self._chunks[self._chunk(span.key)])
+        chunk = cast(_DelayedChunk, self._chunks[self._find(span.key)[0]])
         if (span.deadline_ms, span.key) < chunk.armed:
             self._push(chunk, (span.deadline_ms, span.key))
 
     def remove(self, part: MessageRange) -> bool:
-        chunk = cast(_DelayedChunk, self._chunks[self._chunk(part.key)])
+        chunk = cast(_DelayedChunk, self._chunks[self._find(part.key)[0]])
         is_rest_left = super().remove(part)
         if chunk.armed[1] == part.key:
             self._arm(chunk)

@@ -26,8 +26,9 @@ class Holding:
         self.deadlines.pop(part.key, None)  # there is none if the leased range begins before the part
         if is_rest_left:
             self.deadlines[part.end] = part.deadline_ms
-        self.ends[part.deadline_ms] -= part.count
-        if not self.ends[part.deadline_ms]:
+        if left := self.ends[part.deadline_ms] - part.count:
+            self.ends[part.deadline_ms] = left
+        else:
             del self.ends[part.deadline_ms]
         self.messages -= part.count
 

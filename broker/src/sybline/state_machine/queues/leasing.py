@@ -7,6 +7,7 @@ failed attempt.
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final
@@ -21,7 +22,6 @@ from sybline.state_machine.queues import dead_letters, requeuing, subscriptions,
 from sybline.state_machine.queues.holding import Holding
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
-from sybline.state_machine.queues.runs import Run
 from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Rejected, Reply
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
@@ -33,6 +33,7 @@ _CONSUMERS_BEFORE_V3: Final = 10_000  # CONSUMERS_PER_QUEUE_MAX in state version
 _SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in batches of a tenth of their number.
 
 
+@lru_cache(maxsize=4096)
 def encoded_bytes(size_bytes: int) -> int:
     """Return what one message adds to an encoded MessageCollection (Z-3)."""
     body = 1 + _varint_bytes(size_bytes) + size_bytes if size_bytes else 0  # Protobuf omits an empty body.
@@ -51,19 +52,19 @@ class _Capacity:
 
     def __init__(self, messages: int, response_bytes: int) -> None:
         self.messages = messages
-        self.bytes = response_bytes
+        self.bytes = response_bytes  # It is negative after an oversized message.
         self.taken = 0
         self.is_full = messages <= 0
 
     def take(self, count: int, size_bytes: int) -> int:
         """Take as many of `count` messages as fit, and return how many. None is skipped, to keep the order."""
         each = encoded_bytes(size_bytes)
-        fits = min(count, self.messages, self.bytes // each)
-        if not self.taken and not fits:
-            fits = 1
+        fits = count if count < self.messages else self.messages
+        if fits * each > self.bytes:
+            fits = max(self.bytes // each, 0 if self.taken else 1)
         self.taken += fits
         self.messages -= fits
-        self.bytes = max(0, self.bytes - fits * each)
+        self.bytes -= fits * each
         self.is_full = fits < count or self.messages == 0
         return fits
 
@@ -75,14 +76,15 @@ class _Capacity:
             fits = 1
         self.taken += fits
         self.messages -= fits
-        self.bytes = max(0, self.bytes - ends[fits - 1]) if fits else self.bytes
+        self.bytes -= ends[fits - 1] if fits else 0
         self.is_full = fits < count or self.messages == 0
         return fits
 
     def shrink(self, messages: int) -> None:
         """Limit the number of further messages."""
-        self.messages = min(self.messages, messages)
-        self.is_full = self.is_full or self.messages <= 0
+        if messages < self.messages:
+            self.messages = messages
+            self.is_full = self.is_full or messages <= 0
 
 
 class _Plan:
@@ -93,7 +95,7 @@ class _Plan:
     def __init__(self) -> None:
         self.renewed: list[tuple[MessageRange, int]] = []
         self.ready: list[tuple[MessageRange, int]] = []
-        self.fresh: list[tuple[Run, int]] = []  # The head of `fresh`, which is cheaper to take.
+        self.fresh: list[tuple[MessageRange, int]] = []  # The head of `fresh`, which is cheaper to take.
 
 
 def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> Decision:
@@ -155,7 +157,23 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
         capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
     # Whether delivery takes the returned messages and then the head of `fresh`, with no need to merge lists.
     is_simple = queue.marked is None or (len(queue.levels) == 1 and not queue.returned.messages)
-    for span in queue.returned if is_simple else queue.ready_in_order():
+    if not is_simple:
+        _plan_ready(plan, queue, queue.ready_in_order(), capacity, consumer, now_ms)
+        return plan
+    if queue.returned.messages:
+        _plan_ready(plan, queue, queue.returned, capacity, consumer, now_ms)
+    if not capacity.is_full:
+        for span in queue.fresh.iterate():
+            _put(plan.fresh, queue, span, capacity)
+            if capacity.is_full:
+                break
+    return plan
+
+
+def _plan_ready(
+    plan: _Plan, queue: Queue, spans: Iterable[MessageRange], capacity: _Capacity, consumer: bytes, now_ms: int
+) -> None:
+    for span in spans:
         if capacity.is_full:
             break
         if span.is_withheld_from(consumer, now_ms):
@@ -165,13 +183,6 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
             if capacity.is_full:
                 break
         _put(plan.ready, queue, span, capacity)
-    for run in queue.fresh.iterate() if is_simple else ():
-        if capacity.is_full:
-            break
-        fits = _fitting(queue, capacity, run.key, run.messages, run.size_bytes)
-        if fits:
-            plan.fresh.append((run, fits))
-    return plan
 
 
 def _plan_renewals(
@@ -251,15 +262,12 @@ def _renew(state: State, queue: Queue, holding: Holding, lease_ms: int) -> None:
         queue.renew(span, span.count, _renewed_until(span, lease_ms, state.now_ms))
 
 
-def _fitting(queue: Queue, capacity: _Capacity, key: int, messages: int, size_bytes: int) -> int:
-    """Take as many messages of a run as fit, and return how many."""
-    if size_bytes < OWN_SIZES:
-        return capacity.take(messages, size_bytes)
-    return capacity.take_own(messages, queue.own_sizes.of(key, min(messages, capacity.messages)))
-
-
 def _put(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
-    fits = _fitting(queue, capacity, span.key, span.count, span.size_bytes)
+    """Plan as many messages of a range as fit."""
+    if span.size_bytes < OWN_SIZES:
+        fits = capacity.take(span.count, span.size_bytes)
+    else:
+        fits = capacity.take_own(span.count, queue.own_sizes.of(span.key, min(span.count, capacity.messages)))
     if fits:
         into.append((span, fits))
 
@@ -281,10 +289,11 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
         if span.acquired_count:
             queue.counters.redelivered += messages
         spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
-    for (key, _, size_bytes, entered_s), messages in plan.fresh:
-        span = MessageRange(key, messages, size_bytes, entered_s)
-        spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
-    _drop_fresh(queue, plan.fresh)
+    if plan.fresh:
+        _drop_fresh(queue, plan.fresh)
+        for span, messages in plan.fresh:
+            span.count = messages
+            spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     if queue.excludes_leased and queue.owner is not None:
         dead_letters.watch(state, queue.owner)  # The leases have made room for parked dead letters (D-4).
     return CheckedOut(tuple(_deliveries(queue, spans)))
@@ -293,7 +302,8 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
 def _grant(
     queue: Queue, holding: Holding, span: MessageRange, consumer: bytes, deadline_ms: int, now_ms: int
 ) -> MessageRange:
-    span.acquired_count = min(span.acquired_count + 1, ATTEMPTS_MAX)
+    if span.acquired_count < ATTEMPTS_MAX:
+        span.acquired_count += 1
     span.holder = consumer
     span.deadline_ms = deadline_ms
     span.since_ms = now_ms
@@ -303,28 +313,24 @@ def _grant(
     return span
 
 
-def _drop_fresh(queue: Queue, taken: list[tuple[Run, int]]) -> None:
-    if not taken:
-        return
+def _drop_fresh(queue: Queue, taken: list[tuple[MessageRange, int]]) -> None:
     run, messages = taken[-1]
-    if messages < run.messages:
+    if messages < run.count:
         queue.fresh.drop(len(taken) - 1, messages)
     else:
         queue.fresh.drop(len(taken), 0)
 
 
-def _deliveries(queue: Queue, spans: list[MessageRange]) -> Iterable[Delivery]:
-    if not len(queue.moves):
-        for span in spans:
-            yield _delivery(span, span.key, span.count)
-        return
-    for span in spans:
-        for key_range in queue.moves.by_key(span.key, span.count):
-            yield _delivery(span, key_range.position, key_range.messages)
-
-
-def _delivery(span: MessageRange, position: int, messages: int) -> Delivery:
-    return Delivery(position, messages, span.size_bytes, span.delivery_count, span.acquired_count)
+def _deliveries(queue: Queue, spans: list[MessageRange]) -> list[Delivery]:
+    if not queue.moves:
+        return [
+            Delivery(each.key, each.count, each.size_bytes, each.delivery_count, each.acquired_count) for each in spans
+        ]
+    return [
+        Delivery(part.position, part.messages, each.size_bytes, each.delivery_count, each.acquired_count)
+        for each in spans
+        for part in queue.moves.by_key(each.key, each.count)
+    ]
 
 
 # --- lease expiry ---

@@ -35,7 +35,7 @@ class Level(NamedTuple):
 
     def in_order(self) -> Iterator[MessageRange]:
         """Yield the messages by key. Do not modify the lists meanwhile."""
-        fresh = (MessageRange(*run) for run in self.fresh.iterate())
+        fresh = self.fresh.iterate()
         return merge(self.returned, fresh, key=_key) if self.returned.messages else fresh
 
 
@@ -129,7 +129,7 @@ class QueueMessages(Paged):
         """Yield the ranges in every state that overlap [key, end), list by list."""
         for fresh, _ in self.levels:
             if fresh.messages:
-                yield from (MessageRange(*run) for run in fresh.between(key, end))
+                yield from fresh.between(key, end)
         for spans in self.range_sets:
             if spans.messages:
                 yield from spans.overlapping(key, end)

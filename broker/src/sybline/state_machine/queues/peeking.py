@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import repeat, starmap
+from itertools import repeat
 
 from msgspec import Struct
 
@@ -69,7 +69,7 @@ def _merge_all(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
         (queue.parked.spans.overlapping(start, END), PARKED),
     ]
     for fresh, returned in queue.levels:
-        lists += (starmap(MessageRange, fresh.between(start, END)), READY), (returned.overlapping(start, END), READY)
+        lists += (fresh.between(start, END), READY), (returned.overlapping(start, END), READY)
     if (tables := queue.marked) is not None:
         lists += (tables.scheduled(start, END), SCHEDULED), (tables.blocked.overlapping(start, END), BLOCKED)
     return merge(*(zip(spans, repeat(state)) for spans, state in lists), key=lambda each: each[0].key)

@@ -178,7 +178,7 @@ class Queue(QueueMessages):
         room = config.size - self.total + self.excluded
         if config.max_bytes and size_bytes:
             room = min(room, (config.max_bytes - self.bytes + self.excluded_bytes) // size_bytes)
-        return max(0, room)
+        return room if room > 0 else 0
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether one more message fits."""
@@ -256,7 +256,7 @@ class Queue(QueueMessages):
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.owner.name if self.owner is not None else "",
             (sorted_names(self.producers), sorted_names(self.consumers)),
-            (list(self.fresh.iterate()), list(self.returned), list(self.leased), list(self.parked)),
+            (self.fresh.dump(), list(self.returned), list(self.leased), list(self.parked)),
             self.moves.dump(),
             sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             self._counters,
@@ -265,7 +265,7 @@ class Queue(QueueMessages):
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
             *(() if self.is_plain and self.declared_policy is None else (self.policy, self.declared_policy)),
-            *((list(fresh.iterate()), list(returned)) for fresh, returned in self.levels[1:]),
+            *((fresh.dump(), list(returned)) for fresh, returned in self.levels[1:]),
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (self.declaration,)),

@@ -136,7 +136,8 @@ class RangeChunk(Paged):
 
     def remove(self, at: int, key: int, end: int) -> bool:
         """Remove the messages in [key, end) from the range at `at`. Return whether messages behind them are left."""
-        first, last = self.keys[at], self.keys[at] + self.counts[at]
+        first = self.keys[at]
+        last = first + self.counts[at]
         row = slice(at * _ROW.size, (at + 1) * _ROW.size)
         if first < key:
             self.counts[at] = key - first
@@ -228,9 +229,8 @@ class RangeSet:
         if not self._firsts:
             self._open_chunk(0, key, self._chunk_type())
             return 0, 0
-        number = self._chunk(key)
-        chunk = self._chunks[number]
-        at = bisect_right(chunk.keys, key)
+        number, at = self._find(key)
+        chunk, at = self._chunks[number], at + 1
         if len(chunk.keys) < self._chunk_ranges:
             return number, at
         # With ascending keys, full chunks stay full. With descending keys, the next chunk fills up.
@@ -258,7 +258,7 @@ class RangeSet:
         number, at = self._find(part.key)
         chunk = self._chunks[number]
         chunk.changes()
-        is_left = chunk.remove(at, part.key, part.end)
+        is_left = chunk.remove(at, part.key, part.key + part.count)
         self.messages -= part.count
         if not chunk.keys:
             del self._firsts[number], self._chunks[number]
@@ -288,8 +288,8 @@ class RangeSet:
         """Return the range that covers the key."""
         if not self._firsts:
             return None
-        chunk = self._chunks[self._chunk(key)]
-        at = bisect_right(chunk.keys, key) - 1
+        number, at = self._find(key)
+        chunk = self._chunks[number]
         if at < 0 or key >= chunk.keys[at] + chunk.counts[at]:
             return None
         return chunk.span(at)
@@ -300,9 +300,10 @@ class RangeSet:
             return end, None
         number, at = self._find(start)
         chunk = self._chunks[number]
-        if at >= 0 and start < chunk.keys[at] + chunk.counts[at]:
+        if at >= 0 and start < (stop := chunk.keys[at] + chunk.counts[at]):
             span = chunk.span(at)
-            stop = min(span.end, end)
+            if stop > end:
+                stop = end
             span.key, span.count = start, stop - start
             return stop, span
         if at + 1 < len(chunk.keys):
@@ -315,8 +316,8 @@ class RangeSet:
         """Yield the ranges with a key in [start, end), in order; do not modify it while iterating."""
         if not self._firsts:
             return
-        number = self._chunk(start)
-        at = max(bisect_right(self._chunks[number].keys, start) - 1, 0)
+        number, at = self._find(start)
+        at = max(at, 0)
         while number < len(self._chunks):
             chunk = self._chunks[number]
             for place in range(at, len(chunk.keys)):
@@ -344,12 +345,9 @@ class RangeSet:
         """Return the number of ranges."""
         return sum(len(chunk.keys) for chunk in self._chunks)
 
-    def _chunk(self, key: int) -> int:
-        return max(bisect_right(self._firsts, key) - 1, 0)
-
     def _find(self, key: int) -> tuple[int, int]:
-        """Return the place of the range that covers a key."""
-        number = self._chunk(key)
+        """Return the chunk and the place of the last range that begins at or before a key; (0, -1) if none does."""
+        number = bisect_right(self._firsts, key, 1) - 1
         return number, bisect_right(self._chunks[number].keys, key) - 1
 
     # --- checkpoints ---

@@ -8,26 +8,18 @@ This module knows nothing of positions, leases or queues.
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_RUNS: Final = 1024
 _COUNT_MAX: Final = (1 << 32) - 1  # of a 32-bit column
 _NUMBER_MASK: Final = limits.BATCH_MESSAGES_MAX - 1
-
-
-class Run(NamedTuple):
-    """One run as a value."""
-
-    key: int
-    messages: int
-    size_bytes: int
-    entered_s: int  # log time in whole seconds when the run entered the queue
 
 
 class RunsPages(Stored, frozen=True):
@@ -116,7 +108,7 @@ class Runs:
         chunks = self._chunks
         if chunks:
             chunk = chunks[-1]
-            if self._extend(chunk, key, count, size_bytes, entered_s):
+            if chunk.keys[-1] + chunk.counts[-1] == key and self._extend(chunk, key, count, size_bytes, entered_s):
                 return
             if len(chunk.keys) < CHUNK_RUNS:
                 chunk.changes()
@@ -126,15 +118,14 @@ class Runs:
                 chunk.entered.append(entered_s)
                 return
             chunk.trim()
-        columns = ((KEYS, key), (NUMBERS, count), (NUMBERS, size_bytes), (NUMBERS, entered_s))
-        chunks.append(_RunChunk(*(array(typecode, (value,)) for typecode, value in columns)))
+        sizes, entered = array(NUMBERS, (size_bytes,)), array(NUMBERS, (entered_s,))
+        chunks.append(_RunChunk(array(KEYS, (key,)), array(NUMBERS, (count,)), sizes, entered))
 
     def _extend(self, chunk: _RunChunk, key: int, count: int, size_bytes: int, entered_s: int) -> bool:
-        """Add the messages to the last run if they continue it. A run never crosses entries of the log."""
+        """Add the messages that follow the last run to it, if they are alike. A run never crosses log entries."""
         last = chunk.counts[-1]
         if (
-            chunk.keys[-1] + last != key
-            or chunk.sizes[-1] != size_bytes
+            chunk.sizes[-1] != size_bytes
             or chunk.entered[-1] != entered_s
             or key & _NUMBER_MASK == 0
             or last + count > _COUNT_MAX
@@ -166,8 +157,8 @@ class Runs:
         self._taken += messages
         self.messages -= gone
 
-    def remove(self, key: int, count: int) -> Run:
-        """Remove messages of one run, wherever it is, and return them."""
+    def remove(self, key: int, count: int) -> None:
+        """Remove messages of one run, wherever it is."""
         self._owner.changes()
         number = bisect_right(self._chunks, key, key=lambda chunk: chunk.keys[0]) - 1
         chunk = self._chunks[number]
@@ -178,7 +169,6 @@ class Runs:
             chunk.keys[at] += self._taken
             chunk.counts[at] -= self._taken
             self._taken = 0
-        removed = Run(key, count, chunk.sizes[at], chunk.entered[at])
         chunk.cut_out(at, key, count)
         self.messages -= count
         if len(chunk.keys) > 2 * CHUNK_RUNS:
@@ -187,7 +177,6 @@ class Runs:
             del self._chunks[number]
             if number == 0:
                 self._head = 0
-        return removed
 
     def clear(self) -> None:
         """Remove everything."""
@@ -196,16 +185,16 @@ class Runs:
         self._head = self._taken = 0
         self.messages = 0
 
-    def iterate(self) -> Iterator[Run]:
+    def iterate(self) -> Iterator[MessageRange]:
         """Yield the runs from head to tail; do not modify it while iterating."""
         head, taken = self._head, self._taken
         for chunk in self._chunks:
             for at in range(head, len(chunk.keys)):
-                yield Run(chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at])
+                yield MessageRange(chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at])
                 taken = 0
             head = 0
 
-    def first(self) -> Run | None:
+    def first(self) -> MessageRange | None:
         """Return the run at the head."""
         return next(self.iterate(), None)
 
@@ -223,7 +212,7 @@ class Runs:
         at = bisect_right(chunk.keys, key, lo=0 if number else self._head) - 1
         return chunk.sizes[at] if key < chunk.keys[at] + chunk.counts[at] else None
 
-    def between(self, start: int, end: int) -> Iterator[Run]:
+    def between(self, start: int, end: int) -> Iterator[MessageRange]:
         """Yield the runs that overlap [start, end), found by bisection; do not modify it while iterating."""
         first = max(bisect_right(self._chunks, start, key=lambda chunk: chunk.keys[0]) - 1, 0)
         for number in range(first, len(self._chunks)):
@@ -235,7 +224,7 @@ class Runs:
                 if key >= end:
                     return
                 if key + count > start:
-                    yield Run(key, count, chunk.sizes[at], chunk.entered[at])
+                    yield MessageRange(key, count, chunk.sizes[at], chunk.entered[at])
 
     def columns_between(self, start: int, end: int) -> "Iterator[tuple[array[int], array[int], array[int]]]":
         """Yield keys, counts and sizes of the runs with a key in [start, end), chunk by chunk, as copies."""
@@ -260,6 +249,10 @@ class Runs:
     def __len__(self) -> int:
         """Return the number of runs."""
         return sum(len(chunk.keys) for chunk in self._chunks) - self._head
+
+    def dump(self) -> list[tuple[int, int, int, int]]:
+        """Return the runs as values to compare, in the form that all releases use."""
+        return [(run.key, run.count, run.size_bytes, run.entered_s) for run in self.iterate()]
 
     def capture(self, capture: Capture) -> RunsPages:
         """Include all runs and return their page references."""
