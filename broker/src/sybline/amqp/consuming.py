@@ -109,7 +109,7 @@ class ChannelConsumers:
         client, queue = self._client, owner.consumer.queue
         split, facts = client.machine().dead_letters(queue, deliveries)
         bodies = self._context.bodies
-        if len(split) == 1 and not facts and (cached := bodies.cached_row(queue, split[0])) is not None:
+        if not facts and (cached := bodies.cached_columns(queue, split)) is not None:
             read = [cached]
         else:
             read = [each async for each in bodies.read_columns(queue, split, facts, within_s=DISK_S)]

@@ -177,21 +177,21 @@ class BodyReader:
                 columns.add(part[0], entry.published_ms, row)
         yield columns
 
-    def cached_row(self, queue: str, delivery: Delivery) -> Columns | None:
-        """Like `read_columns` for a delivery without dead letters, if it is one row of a cached entry.
+    def cached_columns(self, queue: str, deliveries: Sequence[Delivery]) -> Columns | None:
+        """Like `read_columns` without dead letters, if each delivery is one row of a cached entry and all fit.
 
-        Most deliveries to a fleet are, and two asynchronous generators would cost more than the rest of their work.
+        Most leases of a fleet are, and two asynchronous generators would cost more than the rest of their work.
         """
-        position = delivery.position
-        entry = self._cache.get(position // _PER_ENTRY)
-        if entry is None:
-            return None
-        row = entry.only_row(position, position % _PER_ENTRY, delivery.count, delivery.size_bytes)
-        if row is None:
-            return None
-        self._cache.move_to_end(position // _PER_ENTRY)
         columns = Columns(queue, {})
-        columns.add(delivery, entry.published_ms, row)
+        for each in deliveries:
+            index, number = divmod(each.position, _PER_ENTRY)
+            entry = self._cache.get(index)
+            if entry is None or (row := entry.only_row(each.position, number, each.count, each.size_bytes)) is None:
+                return None
+            if columns.bytes and not columns.has_room_for(len(row[2]), row[3]):
+                return None
+            self._cache.move_to_end(index)
+            columns.add(each, entry.published_ms, row)
         return columns
 
     def _locate(self, queue: str, deliveries: Sequence[Delivery]) -> list[_Part]:

@@ -1,7 +1,7 @@
 """Streams.Consume: the adapter between a gRPC stream and a `delivery.consumer.Consumer` (T-3 to T-5)."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
@@ -15,6 +15,7 @@ from sybline.api.bodies import BodyReader
 from sybline.api.call import Call
 from sybline.api.consumers import ConsumerDirectory
 from sybline.api.context import ApiContext
+from sybline.api.delivery_columns import Columns
 from sybline.api.error_mapping import rejection_error
 from sybline.api.gate import Gate
 from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
@@ -239,17 +240,24 @@ class ConsumeStream:
             reservation.release()
 
     async def _send(self, deliveries: Sequence[Delivery]) -> None:
-        parts, queue, response = self._parts, self._consumer.queue, self._begin_response()
+        queue, response = self._consumer.queue, self._begin_response()
+        deliveries, facts = self._parts.machine().dead_letters(queue, deliveries)
+        if not facts and (cached := self._bodies.cached_columns(queue, deliveries)) is not None:
+            await self._write(response, cached)
+            self._consumer.sent(sum(map(len, cached.bodies)), 0)
+            return
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
-        deliveries, facts = parts.machine().dead_letters(queue, deliveries)
         async for columns in self._bodies.read_columns(queue, deliveries, facts, within_s=DISK_S):
             missing -= sum(columns.counts)
             body_bytes += sum(map(len, columns.bodies))
-            columns.fill(response, wall_time(parts))
-            await self._call.context.write(_BODIES.encode(response, columns.bodies))
+            await self._write(response, columns)
             response = pb.ConsumeResponse()
         self._consumer.sent(body_bytes, missing)
+
+    def _write(self, response: pb.ConsumeResponse, columns: Columns) -> Awaitable[None]:
+        columns.fill(response, wall_time(self._parts))
+        return self._call.context.write(_BODIES.encode(response, columns.bodies))
 
 
 def _parse(raw: bytes) -> pb.ConsumeRequest:
