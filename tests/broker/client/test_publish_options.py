@@ -93,12 +93,27 @@ def test_every_blocking_method_checks_and_passes_its_options() -> None:
         assert [(message.body, message.priority) for message in map(next, [consumer] * 3)] == [(b"", 3)] * 3
 
 
-async def test_an_idempotency_key_allows_no_option_but_mandatory(broker: sybline.Broker) -> None:
-    with pytest.raises(ValueError, match="idempotency_key cannot have"):
-        await broker.publish("q", b"x", idempotency_key="a", delay=1)
-    with pytest.raises(sybline.PublishError, match="at least 1 byte"):
-        await broker.publish("q", b"", idempotency_key="a")
-    await broker.publish("nowhere", b"x", idempotency_key="a", mandatory=False)
+async def test_a_message_with_an_idempotency_key_keeps_its_headers_and_options(broker: sybline.Broker) -> None:
+    await broker.create_exchange("events", "fanout")
+    await broker.bind("q", exchange="events")
+    for _ in range(2):
+        await broker.publish("", b"", {"a": b"b"}, idempotency_key="a", exchange="events", priority=3, group="g")
+        await broker.publish("q", b"later", idempotency_key="b", delay=60)
+    with pytest.raises(sybline.PublishError) as raised:
+        await broker.publish("q", b"later", idempotency_key="b", delay=61)
+    assert raised.value.reason == "IDEMPOTENCY_CONFLICT"
+    info = await broker.queue_info("q")
+    assert (info.ready, info.scheduled) == (1, 1)
+    async with broker.consume("q") as consumer:
+        got = await anext(consumer)
+    assert (got.body, got.headers, got.exchange, got.priority, got.group) == (b"", {"a": b"b"}, "events", 3, "g")
+
+
+async def test_a_message_with_an_idempotency_key_may_be_skipped_or_not_mandatory(broker: sybline.Broker) -> None:
+    await broker.create_queue("one", max_messages=1, overflow="skip")
+    assert [await broker.publish("one", b"x", idempotency_key=key, ttl=60) for key in "ab"] == [None, ("one",)]
+    for body in (b"x", b""):
+        await broker.publish("nowhere", body, idempotency_key="c", mandatory=False)
 
 
 async def test_only_a_message_that_is_not_mandatory_may_reach_no_queue(broker: sybline.Broker) -> None:

@@ -296,9 +296,9 @@ async def test_a_message_with_an_idempotency_key_is_stored_once(api: Api, broker
         with pytest.raises(sybline.PublishError) as raised:
             await broker.publish(key, b"x", idempotency_key=idempotency_key)
         assert raised.value.retryable == retryable
-    for idempotency_key, headers in (("", {}), ("a b", {}), ("ä", {}), ("a", {"b": "c"})):
+    for idempotency_key in ("", "a b", "ä"):
         with pytest.raises(ValueError, match="idempotency_key"):
-            await broker.publish("q", b"x", headers, idempotency_key=idempotency_key)
+            await broker.publish("q", b"x", idempotency_key=idempotency_key)
     assert total(api) == 0
 
 

@@ -105,8 +105,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             headers: Strings or bytes by name, which consumers get with the body.
             timeout: Seconds for the whole call.
             idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
-                may be retried after any error. Such a message is not batched, needs a body, and can have neither
-                headers nor options other than `mandatory`.
+                may be retried after any error. Such a message is not batched. A retry must have the same body,
+                headers and options.
             options: Exchange, delay, TTL and so on; see `PublishKeywords`.
 
         Returns:
@@ -120,10 +120,10 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         chosen = read_options(options) if options else None
         if idempotency_key is None:
             return await self._publisher.publish_checked(key, body, headers, chosen, timeout)
-        if headers:
-            raise ValueError("a message with an idempotency_key cannot have headers: members do not support that")
-        await publish_idempotently(self._connection, key, body, chosen, idempotency_key, self._timeout_s(timeout))
-        return None
+        chosen, timeout_s = chosen or DEFAULT_OPTIONS, self._timeout_s(timeout)
+        return await publish_idempotently(
+            self._connection, key, body, headers, chosen, idempotency_key=idempotency_key, timeout_s=timeout_s
+        )
 
     async def publish_many(
         self,

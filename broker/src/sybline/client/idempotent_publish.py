@@ -1,49 +1,73 @@
-"""A publish with an idempotency key. It is a call of the original API, because streams have no such keys."""
+"""A publish with an idempotency key. It is a unary call, because streams have no such keys."""
 
+from functools import partial
 from typing import Final
 
 import grpc
 
 from sybline import limits
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, Connection
-from sybline.client.errors import PublishError, is_retryable, is_too_large, read_reason
-from sybline.client.frame import NO_ROUTE
+from sybline.client.errors import PublishError, find_members_too_old, is_retryable, is_too_large, read_reason
+from sybline.client.frame import NO_ROUTE, Skipped
+from sybline.client.headers import Headers, encode_headers
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
 from sybline.client.publish_options import PublishOptions
-from sybline.v1 import mq_pb2
+from sybline.v1 import messaging_pb2, mq_pb2
 
 # A publish with an idempotency key is not retried when the cluster may have forgotten the key (P-8).
 _KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_DEADLINE_S_MAX
 
 
 async def publish_idempotently(
-    connection: Connection, key: str, body: Body, options: PublishOptions | None, idempotency_key: str, timeout_s: float
-) -> None:
+    connection: Connection,
+    key: str,
+    body: Body,
+    headers: Headers,
+    options: PublishOptions,
+    *,
+    idempotency_key: str,
+    timeout_s: float,
+) -> Skipped | None:
     """Publish a message unless the user has published it with this idempotency key in the last five minutes."""
     check_idempotency_key(idempotency_key)
-    if options is not None and options.is_extended:
-        text = "a message with an idempotency_key cannot have an exchange, delay, deliver_at, ttl, priority or group"
-        raise ValueError(f"{text}: members do not support that")
-    check_key(key)
+    check_key(key, options.exchange)
     data = to_bytes(body)
-    if not check_size(len(data)):
-        raise PublishError("a body with an idempotency_key must have at least 1 byte", "INVALID_ARGUMENT")
+    encoded = encode_headers(headers)
+    check_size(len(data), encoded.size)
+    call = partial(
+        connection.call,
+        more=((IDEMPOTENCY_KEY, idempotency_key),),
+        timeout_s=min(timeout_s, _KEYED_PUBLISH_S_MAX),
+        rejection=_find_publish_error,
+    )
     try:
-        await connection.call(
-            "SubmitMessage",
-            mq_pb2.MessageInfo(routingKey=key, data=data),
-            more=((IDEMPOTENCY_KEY, idempotency_key),),
-            timeout_s=min(timeout_s, _KEYED_PUBLISH_S_MAX),
-            rejection=_find_publish_error,
+        if data and not headers and not options.is_extended:
+            # Older members have only this method, and it needs only the permission SubmitMessage.
+            await call("SubmitMessage", mq_pb2.MessageInfo(routingKey=key, data=data))
+            return None
+        request = messaging_pb2.PublishMessageRequest(
+            routing_key=key,
+            exchange=options.exchange,
+            body=data,
+            headers=encoded.message,
+            delay_ms=options.delay_ms,
+            deliver_at_ms=options.deliver_at_ms,
+            ttl_ms=options.ttl_ms,
+            priority=options.priority,
+            group=options.group,
         )
+        return tuple((await call("Messaging.PublishMessage", request)).skipped_queues) or None
     except PublishError as error:
-        if options is None or options.mandatory or error.reason not in NO_ROUTE:
+        if options.mandatory or error.reason not in NO_ROUTE:
             raise
+        return None
 
 
 def _find_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
     """Return the error that a stream would raise for a rejected message, or None if the call itself failed."""
     reason, text = read_reason(error), error.details() or ""
+    if (too_old := find_members_too_old(error)) is not None:
+        return PublishError(str(too_old), too_old.reason, retryable=True)
     if is_too_large(error):
         return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
     if reason.startswith("QUEUE_") or not (reason in ("", NO_SESSION) or is_retryable(error)):

@@ -16,6 +16,7 @@ from sybline.api.gate import Gate
 from sybline.api.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
 from sybline.api.legacy.service import build_mq_service
 from sybline.api.streams.service import StreamsService
+from sybline.api.streams.unary import build_messaging_service
 from sybline.api.waiters import LongCalls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
@@ -44,6 +45,7 @@ class MemoryMember(Channel):
         self._services = (
             build_mq_service(parts, gate, dispatcher, bodies, long_calls),
             *build_admin_services(parts, gate, dispatcher, bodies),
+            build_messaging_service(parts, gate, dispatcher, bodies, long_calls),
             StreamsService(parts, gate, dispatcher, bodies, long_calls, age_s=limits.STREAM_AGE_S_MAX),
         )
         self._calls: set[asyncio.Task[None]] = set()
