@@ -37,6 +37,18 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     ),
     Reason.INVALID_PATTERN: ("a.*", ("words", 1), "INVALID_ARGUMENT", "topic pattern 'a.*' has more than 1 words"),
     Reason.UNROUTABLE: ("x", ("k",), "NOT_FOUND", "exchange 'x' routes the key 'k' to no queue"),
+    Reason.ROUTE_TOO_COMPLEX: (
+        "x",
+        ("k", 9),
+        "FAILED_PRECONDITION",
+        "routing the key 'k' from exchange 'x' takes more than 9 steps; use fewer overlapping patterns or exchanges",
+    ),
+    Reason.ROUTING_BUDGET_EXCEEDED: (
+        "",
+        (9,),
+        "RESOURCE_EXHAUSTED",
+        "routing the earlier keys of this batch took more than 9 steps; retry with fewer routing keys at once",
+    ),
     Reason.QUEUE_EXISTS: (
         "q",
         ("size", 5, 6),

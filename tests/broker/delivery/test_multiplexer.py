@@ -9,9 +9,11 @@ from sybline.delivery import batcher, consumer, consumers, scheduler
 from sybline.errors import DeadlinePassed, NoLeader
 from sybline.replication.calls import codec
 from sybline.state_machine.commands import (
+    AddBinding,
     Caller,
     Checkout,
     ConsumerBatch,
+    DeclareExchange,
     DeleteQueue,
     Enqueue,
     EnqueueFrame,
@@ -21,7 +23,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.multiplexers import Scene
-from tests.support.replicas import batch
+from tests.support.replicas import batch, frame
 from tests.support.waiting import wait_for
 
 
@@ -94,6 +96,26 @@ async def test_the_work_of_one_entry_is_bounded(monkeypatch: pytest.MonkeyPatch)
     scene = Scene()
     await asyncio.gather(*(scene.publish() for _ in range(7)))
     assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
+
+
+async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budget_of_a_frame(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 6)
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
+    scene = Scene()
+    scene.log.apply(DeclareExchange(scene.root, "x", "topic", ""))
+    scene.log.apply(AddBinding(scene.root, "x", "#", "q", False))
+    outcomes: list[object] = []
+    keys = ["a." * 120 + end for end in "1234"]
+    for key in keys[:2]:
+        scene.multiplexers[0].publish(frame(scene.root, (key, b"x"), exchanges=("x",)), outcomes.append)
+    await until(lambda: len(outcomes) == 2, "both are applied")
+    assert scene.kinds() == ["EnqueueFrame"] * 2
+    command = frame(scene.root, *((key, b"x") for key in keys[2:]), exchanges=("x", "x"))
+    scene.multiplexers[0].publish(command, outcomes.append)
+    await until(lambda: len(outcomes) == 3, "the third is applied")
+    assert ("x", keys[3]) not in scene.log.machine._state.exchanges._cache
 
 
 async def test_the_acks_of_several_requests_become_one_command_even_if_they_overlap() -> None:

@@ -205,6 +205,12 @@ def _limit(rejected: Rejected) -> CallError:
     )
 
 
+def _routing_budget_exceeded(rejected: Rejected) -> CallError:
+    text = "routing the earlier keys of this batch took more than {} steps; retry with fewer routing keys at once"
+    reason = rejected.reason.name
+    return call_error("RESOURCE_EXHAUSTED", text, *rejected.values, reason=reason, retry_after_s=_RETRY_AFTER_S)
+
+
 def _other_owner(rejected: Rejected) -> CallError:
     text = "{0} belongs to {1}" if rejected.values[0] else "{0} has no owner"
     return _text("FAILED_PRECONDITION", text)(rejected)
@@ -256,6 +262,11 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.INVALID_PATTERN: _invalid_pattern,
     Reason.UNROUTABLE: _text("NOT_FOUND", "exchange {0} routes the key {1} to no queue"),
+    Reason.ROUTE_TOO_COMPLEX: _text(
+        "FAILED_PRECONDITION",
+        "routing the key {1} from exchange {0} takes more than {2} steps; use fewer overlapping patterns or exchanges",
+    ),
+    Reason.ROUTING_BUDGET_EXCEEDED: _routing_budget_exceeded,
     Reason.QUEUE_EXISTS: _queue_exists,
     Reason.DEAD_LETTER_NAME_TAKEN: _text("ALREADY_EXISTS", "failed to create new queue: {0} exists already"),
     Reason.DEAD_LETTER_OWNED: _text(

@@ -38,6 +38,7 @@ _MARKS_BYTES: Final = 32  # The encoded marks of a run, without the group.
 # In half units of a batch's weight: what a run's marks, and routing a key through an exchange, add to applying it.
 _MARKS_WEIGHT: Final = 2
 _EXCHANGE_WEIGHT: Final = 2
+_STEPS_PER_WEIGHT: Final = 20  # A batch holds no more routing steps than one frame may have.
 # The member is busy while it has this many consumers, and they submit this many commands in each period.
 _BUSY_CONSUMERS: Final = 5
 _BUSY_COMMANDS: Final = 50
@@ -82,14 +83,19 @@ class Multiplexer:
                 weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)
                 size += sum([_MARKS_BYTES + len(each.group) for each in command.marks])
                 size += sum(map(len, command.exchanges))
+        steps = 0
         for destination, messages in ready_runs(command):
             queues = self._queues_of.get(destination)
             if queues is None:
+                if destination[1]:
+                    if steps > limits.FRAME_ROUTE_STEPS_MAX:
+                        break  # Apply rejects the other keys without routing them.
+                    steps += self._machine().route_steps(*destination)
                 queues = self._queues_of[destination] = self._machine().queues_of(*destination) or ()
             weight += len(queues)
             if messages:
                 self.scheduler.expect(queues, messages)
-        self._publishes.add(command, on_outcome, deadline_s, weight // 2, size)
+        self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
 
     def submit(

@@ -232,6 +232,10 @@ class StateReads:
         queues = self._state.route(exchange, routing_key)
         return None if queues is None else tuple(queue.name for queue in queues)
 
+    def route_steps(self, routing_key: str, exchange: str) -> int:
+        """Return the work of routing a key, which is 0 for the default exchange (R-7)."""
+        return self._state.exchanges.route_steps(exchange, routing_key)
+
     def access_list(self, queue: str) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
         """Return producers and consumers of a queue's access list, sorted, or None if the queue is unknown."""
         found = self._state.queues.get(queue)

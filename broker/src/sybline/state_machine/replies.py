@@ -61,6 +61,8 @@ class Reason(StrEnum):
     EXCHANGE_INTERNAL = "exchange_internal"  # (exchange) clients cannot publish to it
     INVALID_PATTERN = "invalid_pattern"  # (pattern; values: what it has too many of, the limit)
     UNROUTABLE = "unroutable"  # (exchange; values: routing key) no binding matches
+    ROUTE_TOO_COMPLEX = "route_too_complex"  # (exchange; values: routing key, the limit of steps)
+    ROUTING_BUDGET_EXCEEDED = "routing_budget_exceeded"  # (values: the limit of steps) by earlier keys of the frame
     SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`
     DELAY_TOO_LONG = "delay_too_long"  # (values: the delay that `deliver_at_ms` means, the limit)
     OPTION_FIXED = "option_fixed"  # (queue; values: field of the policy) it cannot change after creation

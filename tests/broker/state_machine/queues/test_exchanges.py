@@ -194,6 +194,33 @@ def test_a_publish_that_reaches_no_queue_is_rejected(replicas: Replicas) -> None
     assert replicas.stats("a").ready == 0, "the key of the default exchange is another one"
 
 
+def test_a_key_whose_route_takes_too_many_steps_is_rejected(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "ROUTE_STEPS_MAX", 20)
+    declare(replicas, "x", "topic")
+    for pattern in ("#", "#.k.#", "#.k.k.#", "#.k.*.#", "#.k.k.k.#", "#.k.*.k.#", "#.k.*.*.#"):
+        bind(replicas, "x", pattern, "a")
+    assert (publish(replicas, "x", "k.k.k.k"), publish(replicas, "x", "l.l.l.l")) == (Reason.ROUTE_TOO_COMPLEX, None)
+    assert replicas.stats("a").ready == 1
+
+
+def test_a_frame_routes_no_more_keys_once_it_has_used_its_steps(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replicas.declare("d", size=10)
+    declare(replicas, "x", "topic")
+    replicas.apply(AddBinding(replicas.root, "x", "#", "d", False))
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", replicas.machine.route_steps("0", "x"))
+    messages = [(key, b"body") for key in "0123a"]  # Only one of the replicas has the first route in its cache.
+    reply = replicas.apply(frame(replicas.root, *messages, exchanges=("x", "x", "x", "x", "")))
+    assert isinstance(reply, PartlyEnqueued)
+    rejected = {each.key_number: each.refused.reason for each in reply.keys}
+    assert rejected == dict.fromkeys((2, 3), Reason.ROUTING_BUDGET_EXCEEDED)
+    assert (replicas.stats("d").ready, replicas.stats("a").ready) == (2, 1)
+    assert ("x", "3") not in replicas.machine._state.exchanges._cache
+
+
 def test_an_exchange_does_not_get_around_the_access_list_of_a_queue(replicas: Replicas) -> None:
     declare(replicas, "x", "fanout")
     for queue in "ab":

@@ -33,7 +33,7 @@ def test_the_trie_matches_like_a_naive_matcher_while_patterns_come_and_go(
         (trie.remove if pattern in present else trie.add)(pattern)
         present ^= {pattern}
         for key in keys:
-            assert sorted(trie.match(key)) == sorted(each for each in present if matches(words(each), words(key)))
+            assert sorted(trie.match(key)[0]) == sorted(each for each in present if matches(words(each), words(key)))
     assert (len(trie), trie._root.children) == (0, {}), "removed patterns leave no nodes"
 
 
@@ -52,13 +52,13 @@ def test_the_trie_matches_like_a_naive_matcher_while_patterns_come_and_go(
 def test_a_pattern_matches_whole_words(pattern: str, matching: list[str], others: list[str]) -> None:
     trie = TopicTrie()
     trie.add(pattern)
-    assert [key for key in (*matching, *others) if trie.match(key)] == matching
+    assert [key for key in (*matching, *others) if trie.match(key)[0]] == matching
 
 
 def test_a_key_with_more_words_than_the_recursion_limit_is_matched() -> None:
     trie = TopicTrie()
     trie.add("#.a.#")
-    assert trie.match("a." * 5_000) == ["#.a.#"]
+    assert trie.match("a." * 5_000)[0] == ["#.a.#"]
 
 
 @pytest.mark.parametrize(("pattern", "prefix"), [("#", ""), ("a.b.*.c", "a.b."), ("a*.#", "a*."), (".#", ".")])

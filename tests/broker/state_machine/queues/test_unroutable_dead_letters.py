@@ -38,6 +38,21 @@ def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
     return ids
 
 
+def test_a_costly_route_counts_as_several_moves(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 4)
+    declare(replicas, "other")
+    replicas.apply(DeclareExchange(replicas.root, "x", "topic", ""))
+    for pattern in ("#.z", *(f"#{'.*' * words}.z" for words in range(1, 30)), *(f"{'*.' * n}#.z" for n in range(30))):
+        replicas.apply(AddBinding(replicas.root, "x", pattern, "other", False))
+    key = "a." * 120 + "a"
+    assert 200 <= replicas.machine.route_steps(key, "x") < 300
+    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_exchange="x", dead_letter_routing_key=key)
+    replicas.apply(batch(replicas.root, *[("q", b"x")] * 4))
+    replicas.now_ms += TTL_MS
+    replicas.apply(Tick())
+    assert replicas.stats("q").counters.removed == {"unroutable": 2}
+
+
 @pytest.mark.parametrize(("exchange", "key"), [("missing", ""), ("unbound", ""), ("", "nowhere")])
 def test_a_dead_letter_without_a_route_is_dropped_counted_and_logged(
     replicas: Replicas, exchange: str, key: str

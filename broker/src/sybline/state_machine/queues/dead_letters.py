@@ -5,6 +5,8 @@ instead. These functions are parts of an effect and cannot fail. Their callers h
 their lists.
 """
 
+from typing import Final
+
 from sybline import limits
 from sybline.state_machine.queues import overflow, removal
 from sybline.state_machine.queues.deaths import DeadLetterInfo, add_death
@@ -12,6 +14,9 @@ from sybline.state_machine.queues.marks import UNMARKED, MessageMarks
 from sybline.state_machine.queues.queue import Queue, count
 from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.state import Loss, State
+
+# A dead letter with a costly route counts as several moves, so that an entry routes no longer than a frame (R-7).
+_STEPS_PER_MOVE: Final = limits.FRAME_ROUTE_STEPS_MAX // limits.MOVES_PER_COMMAND_MAX
 
 
 def discard(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
@@ -151,7 +156,8 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
     if is_parked:
         queue.parked.take(1)
     queue.leave(key, 1, span.size_bytes)  # It leaves first, because the queue may be its own target.
-    state.routed_dead_letters += max(1, len(targets))
+    steps = state.exchanges.route_steps(queue.policy.dead_letter_exchange, removal.dead_letter_key(queue, key))
+    state.routed_dead_letters += max(1, len(targets), steps // _STEPS_PER_MOVE)
     for target in targets:
         _enter(state, target, position, size_bytes, marks, facts)
     if targets:

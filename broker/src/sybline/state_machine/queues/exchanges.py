@@ -20,6 +20,8 @@ _ROWS_PER_PAGE: Final = 256
 # The route cache is cleared when it holds this many queue references. A route itself counts as _ROUTE_COST of them.
 _CACHE_COST_MAX: Final = 500_000
 _ROUTE_COST: Final = 50
+_EXCHANGE_STEPS: Final = 4  # What visiting an exchange costs, besides its patterns and bindings.
+_BINDINGS_PER_STEP: Final = 4
 
 
 class Binding(NamedTuple):
@@ -37,6 +39,11 @@ class ExchangeTraits(NamedTuple):
     auto_delete: bool = False
     is_internal: bool = False
     declaration: bytes = b""
+
+
+class _Route(NamedTuple):
+    queues: tuple[Queue, ...]
+    steps: int
 
 
 _NO_TRAITS: Final = ExchangeTraits()
@@ -65,13 +72,13 @@ class Exchange:
         """Return whether the key of a binding is a wildcard pattern here."""
         return self.kind == "topic" and topics.has_wildcards(routing_key)
 
-    def match(self, routing_key: str) -> list[Binding]:
-        """Return the bindings that match the key of a message. A binding may occur twice."""
+    def match(self, routing_key: str) -> tuple[list[Binding], int]:
+        """Return the bindings that match the key of a message, and the steps to follow them. One may occur twice."""
         found = list(self.keys.get(self.index_key(routing_key), ()))
-        if len(self.patterns):
-            for pattern in self.patterns.match(routing_key):
-                found += self.keys[pattern]
-        return found
+        patterns, steps = self.patterns.match(routing_key) if len(self.patterns) else ((), 0)
+        for pattern in patterns:
+            found += self.keys[pattern]
+        return found, _EXCHANGE_STEPS + steps + len(found) // _BINDINGS_PER_STEP
 
     def own_bindings(self) -> tuple[Binding, ...]:
         """Return the bindings whose source it is, sorted."""
@@ -112,7 +119,7 @@ class Exchanges:
         self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
         self.bindings: Table[Binding, None] = Table(_ROWS_PER_PAGE, _encode_bindings)
         self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
-        self._cache: dict[tuple[str, str], tuple[Queue, ...]] = {}
+        self._cache: dict[tuple[str, str], _Route] = {}
         self._cache_cost = 0
 
     # --- queries ---
@@ -121,23 +128,41 @@ class Exchanges:
         return self.named.get(name) or (Exchange(name, PREDECLARED[name], "") if name in PREDECLARED else None)
 
     def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
-        """Return the queues that a message enters, each once and by number, or None if the exchange is unknown."""
-        queues = self._cache.get((exchange, routing_key))
-        if queues is None and exchange in self.named:
-            queues = self._find_route(exchange, routing_key)
-            if self._cache_cost >= _CACHE_COST_MAX:
-                self._clear_cache()
-            self._cache[exchange, routing_key] = queues
-            self._cache_cost += _ROUTE_COST + len(queues)
-        return () if queues is None and exchange in PREDECLARED else queues
+        """Return the queues that a message enters, each once and by number, or None if the exchange is unknown.
 
-    def _find_route(self, first: str, routing_key: str) -> tuple[Queue, ...]:
+        A route of more than ROUTE_STEPS_MAX steps has no queues.
+        """
+        route = self._cache.get((exchange, routing_key))
+        if route is not None:
+            return route.queues
+        if exchange in self.named:
+            return self._cache_route(exchange, routing_key).queues
+        return () if exchange in PREDECLARED else None
+
+    def route_steps(self, exchange: str, routing_key: str) -> int:
+        """Return the work of finding a route. A cached route counts the same, because members' caches differ."""
+        if exchange not in self.named:
+            return 0
+        return (self._cache.get((exchange, routing_key)) or self._cache_route(exchange, routing_key)).steps
+
+    def _cache_route(self, exchange: str, routing_key: str) -> _Route:
+        if self._cache_cost >= _CACHE_COST_MAX:
+            self._clear_cache()
+        route = self._cache[exchange, routing_key] = self._find_route(exchange, routing_key)
+        self._cache_cost += _ROUTE_COST + len(route.queues)
+        return route
+
+    def _find_route(self, first: str, routing_key: str) -> _Route:
         names: set[str] = set()
         visited = {first}
         waiting = [first]
+        steps = 0
         while waiting:
             exchange = self.named[waiting.pop()]
-            bindings = exchange.match(routing_key)
+            bindings, own_steps = exchange.match(routing_key)
+            steps += own_steps
+            if steps > limits.ROUTE_STEPS_MAX:
+                return _Route((), limits.ROUTE_STEPS_MAX + 1)  # The exact number depends on the order of the search.
             names.update(binding.destination for binding in bindings if not binding.to_exchange)
             following = [binding.destination for binding in bindings if binding.to_exchange]
             if not bindings and exchange.alternate in self.named:
@@ -146,7 +171,7 @@ class Exchanges:
                 if name not in visited:
                     visited.add(name)
                     waiting.append(name)
-        return tuple(sorted((self._queues[name] for name in names), key=attrgetter("number")))
+        return _Route(tuple(sorted((self._queues[name] for name in names), key=attrgetter("number"))), steps)
 
     def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""
@@ -265,5 +290,5 @@ class Exchanges:
             assert len(exchange.patterns) == sum(map(exchange.is_pattern, exchange.keys)) <= limits.TOPIC_PATTERNS_MAX
         assert len(self.bindings) == sum(exchange.bindings for exchange in self.named.values())
         assert len(self.bindings) == sum(map(len, self._incoming.values()))
-        for (name, routing_key), queues in self._cache.items():
-            assert queues == self._find_route(name, routing_key), "no cached route is stale"
+        for (name, routing_key), route in self._cache.items():
+            assert route == self._find_route(name, routing_key), "no cached route is stale"

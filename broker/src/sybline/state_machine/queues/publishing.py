@@ -104,9 +104,15 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
         by_key[part.run.key_number].append(part)
     rejections: dict[int, KeyRejected] = {}
     loads: dict[Queue, Load] = {}
-    stored_runs = 0
+    stored_runs = steps = 0
     for number, of_key in by_key.items():
         exchange, key = command.destination(number)
+        if exchange:
+            if steps > limits.FRAME_ROUTE_STEPS_MAX:
+                over_budget = Rejected(Reason.ROUTING_BUDGET_EXCEEDED, values=(limits.FRAME_ROUTE_STEPS_MAX,))
+                rejections[number] = KeyRejected(number, over_budget)
+                continue
+            steps += state.exchanges.route_steps(exchange, key)
         rejected = check_key(state, command.caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange)
         queues = state.route(exchange, key) or ()
         runs = sum([1 if own is None else 1 + run.count // _SIZES_PER_RUN for run, own, _, _ in of_key])
@@ -194,6 +200,8 @@ def check_key(state: State, caller: Caller, key: str, action: Action, exchange: 
             Rejected(Reason.EXCHANGE_NOT_FOUND, exchange) if exchange else Rejected(Reason.KEY_NOT_FOUND, key, (key,))
         )
     if not queues:
+        if state.exchanges.route_steps(exchange, key) > limits.ROUTE_STEPS_MAX:
+            return Rejected(Reason.ROUTE_TOO_COMPLEX, exchange, (key, limits.ROUTE_STEPS_MAX))
         return Rejected(Reason.UNROUTABLE, exchange, (key,))
     for queue in queues:
         if not may_produce(state, queue, caller.user):

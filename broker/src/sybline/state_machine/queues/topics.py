@@ -11,6 +11,7 @@ from sybline import limits
 ONE_WORD: Final = "*"
 ANY_WORDS: Final = "#"
 _WILDCARDS: Final = frozenset((ONE_WORD, ANY_WORDS))
+_LOOKUPS_PER_STEP: Final = 8
 
 
 def _words(key: str) -> list[str]:
@@ -81,8 +82,10 @@ class TopicTrie:
             path.pop()
             del path[-1].children[words.pop()]
 
-    def match(self, key: str) -> list[str]:
-        """Return the patterns that match a routing key, each once.
+    def match(self, key: str) -> tuple[list[str], int]:
+        """Return the patterns that match a routing key, each once, and the steps that this took.
+
+        Some patterns may be missing if the steps exceed ROUTE_STEPS_MAX.
 
         A node is reached with a bit set, whose bit n means that the path to the node matches the first n words.
         """
@@ -95,15 +98,18 @@ class TopicTrie:
         places.pop(ANY_WORDS, None)
         found: list[str] = []
         waiting = [(self._root, 1)]
-        while waiting:
+        steps = len(words)
+        while waiting and steps <= limits.ROUTE_STEPS_MAX:
             node, reached = waiting.pop()
             if reached & end and node.pattern is not None:
                 found.append(node.pattern)
             children = node.children
-            for word in places if len(places) < len(children) else children:
+            candidates = places if len(places) < len(children) else children
+            steps += 1 + len(candidates) // _LOOKUPS_PER_STEP
+            for word in candidates:
                 if word in children and (consumed := reached & places.get(word, 0)):
                     waiting.append((children[word], consumed << 1))
             if ANY_WORDS in children:
                 first = reached & -reached
                 waiting.append((children[ANY_WORDS], 2 * end - first))  # every bit from the first one on
-        return found
+        return found, steps
