@@ -18,6 +18,7 @@ from sybline.client.access import Access
 from sybline.errors import NoLeader
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
+from tests.support.python_client import connect
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -160,6 +161,14 @@ async def test_a_look_leaves_messages_in_their_order_and_counts_no_attempt(
         assert await asyncio.to_thread(main, [*look, *more]) == 0
         assert capfdbinary.readouterr().out.splitlines() == shown
     assert await left(api) == MESSAGES
+
+
+async def test_with_a_token_a_missing_queue_is_reported_as_such(api: Api) -> None:
+    async with api.client() as client, connect(api) as broker:
+        await broker.delete_queue("orders")
+        process = await start(api, SYB_TOKEN=dict(client.metadata)["syb-token"])
+        _, told = await asyncio.wait_for(process.communicate(), HANG_S)
+    assert b"QUEUE_NOT_FOUND" in told
 
 
 async def test_a_token_outlives_the_command_and_so_cannot_look_without_taking(api: Api) -> None:

@@ -1,6 +1,7 @@
 """The options of `sybline publish`, and `sybline request`."""
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 
@@ -27,7 +28,9 @@ def run(api: Api, monkeypatch: pytest.MonkeyPatch) -> Run:
     [
         ("--delay 2592001", "delay must be from 0 to 2592000 seconds"),
         ("--ttl 0", "ttl must be more than 0"),
-        ("--ttl soon", "--ttl: 'soon' is not allowed"),
+        ("--ttl soon", "--ttl: 'soon' is not allowed: give a number of seconds, or a duration"),
+        ("--delay 31d", "delay must be from 0 to 2592000 seconds"),
+        ("--deliver-at tomorrow", "give a time with a time zone"),
         ("--deliver-at 2020-01-01T00:00", "must have a time zone"),
         ("--priority 256", "from 0 to 255"),
         ("--delay 1 --deliver-at 2020-01-01T00:00Z", "not allowed with argument --delay"),
@@ -47,7 +50,7 @@ async def test_each_option_reaches_the_message(api: Api, run: Run) -> None:
         await broker.create_exchange("e", "topic")
         await broker.bind("q", "#", exchange="e")
         later = datetime.fromtimestamp(api.log.now_ms() / 1000 + 100, UTC).isoformat()
-        assert await run("publish", "q", "x", "--delay", "10", "--ttl", "10") == 0
+        assert await run("publish", "q", "x", "--delay", "10", "--ttl", "10000ms") == 0
         assert await run("publish", "a.b", "", "--exchange=e", "--deliver-at", later, "--priority=7", "--group=g") == 0
         for seconds, counts in ((0, (2, 0)), (11, (1, 1)), (11, (1, 0)), (80, (0, 1))):
             api.log.advance(seconds)
@@ -55,6 +58,38 @@ async def test_each_option_reaches_the_message(api: Api, run: Run) -> None:
             assert (info.scheduled, info.ready) == counts
         message = await broker.consume("q").receive()
         assert (message.body, message.routing_key, message.priority, message.group) == (b"", "a.b", 7, "g")
+
+
+async def test_consume_stands_by_for_a_single_active_consumer_and_then_drains_the_queue(
+    api: Api, run: Run, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("q", single_active_consumer=True)
+        await broker.publish_many("q", [b"1", b"2", b"3"])
+        async with broker.consume("q", prefetch=1) as active:
+            await active.receive()
+            assert await run("consume", "q", "--timeout", "1") == 1
+            assert "another consumer may be the active one" in capfd.readouterr().err
+        assert (await run("consume", "q", "--count", "1"), capfd.readouterr().out) == (0, "1\n")
+        assert (await run("consume", "q"), capfd.readouterr().out) == (0, "2\n3\n")
+
+
+async def test_consume_prints_the_same_json_from_a_stream_as_from_a_fetch(
+    api: Api, run: Run, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("q", dead_letter_routing_key="dead")
+        await broker.create_queue("fetched", key="dead")
+        await broker.create_queue("streamed", key="dead", single_active_consumer=True)
+        await broker.publish("q", b"x", {"a": "b", "c": b"d"}, priority=2, group="g")
+        async with broker.consume("q") as consumer:
+            await (await consumer.receive()).reject()
+    lines = []
+    for queue in ("fetched", "streamed"):
+        assert await run("consume", queue, "--count", "1", "--output", "json") == 0
+        lines.append(re.sub(r'(?<=_ms": )[1-9]\d+', "TIME", capfd.readouterr().out))
+    assert lines[0] == lines[1]
+    assert '"reason": "discarded"' in lines[0]
 
 
 async def test_request_prints_the_reply_or_fails_in_time(api: Api, run: Run, capfd: pytest.CaptureFixture[str]) -> None:

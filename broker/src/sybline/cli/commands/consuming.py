@@ -29,6 +29,7 @@ _SLOW_S: Final = 0.5  # if the reader needs longer for the leased messages, fewe
 _ACK_S: Final = 1.0  # the longest interval between two acks
 _RENEW_S: Final = 10.0  # well below usual leases
 _END_S: Final = 10.0  # for the final ack and the logout, beyond the command's deadline
+_NOTHING_LEASED: Final = ("FETCH_NOT_ALLOWED", "QUEUE_NOT_FOUND", "FORBIDDEN")
 
 
 class _Format(NamedTuple):
@@ -46,7 +47,8 @@ class _Format(NamedTuple):
         return messages
 
 
-def _json_line(message: messaging_pb2.FetchedMessage) -> bytes:
+def json_line(message: messaging_pb2.FetchedMessage) -> bytes:
+    """Return the line of a message in `--output json`."""
     number = int.from_bytes(message.id[-8:])  # As `sybline queues peek` shows it.
     return json.dumps(as_dict(message) | {"id": number}).encode()
 
@@ -63,7 +65,7 @@ _FORMATS: Final = {
         "Messaging.FetchMessages",
         lambda queue, amount: messaging_pb2.FetchMessagesRequest(queue=queue, max_messages=amount),
         limits.FETCHED_MESSAGES_MAX,
-        _json_line,
+        json_line,
     ),
 }
 
@@ -177,7 +179,12 @@ class _Consumer:
         """Lease a batch of at most `amount_max` messages. The batch size adapts to the reader's speed."""
         amount = self._amount if amount_max is None else min(self._amount, amount_max)
         self._leased = amount  # a call that is cut off may have leased them
-        fetched = await self._format.fetch(self._client, self._queue, amount)
+        try:
+            fetched = await self._format.fetch(self._client, self._queue, amount)
+        except CallFailed as error:
+            if error.reason in _NOTHING_LEASED:
+                self._leased = 0
+            raise
         self._leased = len(fetched)
         return fetched
 

@@ -11,6 +11,7 @@ from sybline.cli.arguments import add_command, parse_text, whole_number
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.util.durations import parse_duration_ms
 
 _TIMEOUT_S: Final = 60.0
 
@@ -43,6 +44,9 @@ Delivery is at least once: a message is printed again if the command is killed b
 --peek leases the first messages and requeues them at once. It prints at most 10,000 messages or 4 MiB, and does not see
 messages that other consumers hold. Meanwhile other consumers may get later messages first. If the command is killed in
 that moment, the leases expire and count as a failed attempt. `sybline queues peek` takes no lease.
+
+A queue that is exclusive or has a single active consumer is consumed by a stream, one message at a time, and cannot be
+peeked here. While another consumer is the active one, the command stands by until the timeout.
 
 In JSON, a body that is not UTF-8 is written as "base64:...", and --peek prints at most 32 messages or 1 MiB.
 Exit status 0: success; 1: failure, or fewer messages than --count; 2: invalid arguments.
@@ -78,16 +82,22 @@ def add_to(commands: Any) -> None:
     _add_message_options(publish, route)
     when = publish.add_mutually_exclusive_group()
     when.add_argument(
-        "--delay", type=_option("delay", float), metavar="S", help="seconds until the messages are ready, up to 30 days"
+        "--delay",
+        type=_option("delay", _seconds),
+        metavar="S",
+        help="seconds, or a duration such as 5m, until the messages are ready; up to 30 days",
     )
     when.add_argument(
         "--deliver-at",
-        type=_option("deliver_at", datetime.fromisoformat),
+        type=_option("deliver_at", _time),
         metavar="TIME",
         help="when the messages are ready, with a time zone, as in 2030-01-31T08:00:00Z",
     )
     publish.add_argument(
-        "--ttl", type=_option("ttl", float), metavar="S", help="seconds after which a ready message expires"
+        "--ttl",
+        type=_option("ttl", _seconds),
+        metavar="S",
+        help="seconds, or a duration such as 5m, after which a ready message expires",
     )
     consume = _add_command(commands, "consume", "print and ack messages", _CONSUME_EXAMPLES)
     consume.add_argument("queue", metavar="QUEUE", help="queue to consume from")
@@ -125,6 +135,22 @@ def _add_message_options(parser: Any, route: Any) -> None:
     )
 
 
+def _seconds(text: str) -> float:
+    if (milliseconds := parse_duration_ms(text)) is not None:
+        return milliseconds / 1000
+    try:
+        return float(text)
+    except ValueError:
+        raise ValueError("give a number of seconds, or a duration such as 500ms, 30s or 5m") from None
+
+
+def _time(text: str) -> datetime:
+    try:
+        return datetime.fromisoformat(text)
+    except ValueError:
+        raise ValueError("give a time with a time zone, as in 2030-01-31T08:00:00Z") from None
+
+
 def _option(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
     """Return a parser for an option of a publish, with the client's checks."""
 
@@ -152,8 +178,8 @@ def _add_command(commands: Any, name: str, text: str, examples: str) -> Any:
 
 
 def _run(arguments: argparse.Namespace, access: Access) -> int:
-    from sybline.cli.commands.consuming import consume
     from sybline.cli.commands.publishing import publish, request
+    from sybline.cli.commands.streaming import consume
     from sybline.cli.signals import run_until_stopped
 
     command = {"publish": publish, "consume": consume, "request": request}[arguments.action]

@@ -38,7 +38,7 @@ async def publish(arguments: argparse.Namespace, access: Access) -> int:
     Raises:
         CommandFailed: a message was rejected, or not confirmed in time. The text says how many were published.
     """
-    async with _connected(access, arguments.timeout) as broker:
+    async with connected_broker(access, arguments.timeout) as broker:
         if arguments.create:
             await broker.ensure_queue(arguments.routing_key)
         print(f"published: {await _publish_all(broker, arguments)}")
@@ -52,7 +52,7 @@ async def request(arguments: argparse.Namespace, access: Access) -> int:
         CommandFailed: the request was rejected, or no reply came in time.
     """
     output = open_output("nothing was published")
-    async with _connected(access, arguments.timeout) as broker:
+    async with connected_broker(access, arguments.timeout) as broker:
         reply = await broker.request(
             arguments.routing_key,
             arguments.text,
@@ -66,9 +66,10 @@ async def request(arguments: argparse.Namespace, access: Access) -> int:
 
 
 @asynccontextmanager
-async def _connected(access: Access, timeout_s: float) -> AsyncIterator["_CommandBroker"]:
+async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["CommandBroker"]:
+    """Yield a client that is logged in, and turn its errors into CommandFailed."""
     logging.getLogger("sybline.client").addHandler(logging.NullHandler())  # the command prints its own errors
-    broker = _CommandBroker(access, timeout_s)
+    broker = CommandBroker(access, timeout_s)
     try:
         await broker.log_in()
         yield broker
@@ -78,7 +79,7 @@ async def _connected(access: Access, timeout_s: float) -> AsyncIterator["_Comman
         await finish(broker.close())
 
 
-async def _publish_all(broker: "_CommandBroker", arguments: argparse.Namespace) -> int:
+async def _publish_all(broker: "CommandBroker", arguments: argparse.Namespace) -> int:
     """Publish the messages one after the other, stop at the first failure, and return their number."""
     options = PublishKeywords(
         exchange=arguments.exchange,
@@ -103,7 +104,7 @@ async def _publish_all(broker: "_CommandBroker", arguments: argparse.Namespace) 
     return published
 
 
-class _CommandBroker(Broker):
+class CommandBroker(Broker):
     """A broker whose calls share the command's deadline."""
 
     def __init__(self, access: Access, timeout_s: float) -> None:
