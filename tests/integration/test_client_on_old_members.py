@@ -32,6 +32,9 @@ async def test_no_member_accepts_a_message_with_options_and_plain_ones_are_store
                     return_exceptions=True,
                 )
                 assert [getattr(each, "reason", None) for each in outcomes] == [None, "MEMBERS_TOO_OLD", None], options
+            with pytest.raises(sybline.PublishError) as rejected:
+                await broker.publish(queue, b"x", idempotency_key="k", delay=60)
+            assert rejected.value.reason == "MEMBERS_TOO_OLD"
             with pytest.raises(sybline.BrokerError) as raised:
                 await broker.request(queue, b"x", timeout=30)
             assert raised.value.reason == "MEMBERS_TOO_OLD"
