@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from sybline import limits
+from sybline.state_machine import batches
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
     Ack,
@@ -24,6 +25,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.headers import HeaderRows, join_headers
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.queues import acks
 from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason, Rejected, Replies
 from tests.support.checkpoints import restarted
 from tests.support.command_log import build_log
@@ -71,6 +73,18 @@ def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed:
         assert reply == Replies(tuple(expected)), f"seed {seed}, entry {meta.index}"
         assert batched.dump() == single.dump(), f"seed {seed}, entry {meta.index}"
     batched.check_invariants()
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 9))])
+def test_the_fast_paths_have_the_effect_and_the_replies_of_the_general_rules(seed: int) -> None:
+    fast, general = StateMachine(), StateMachine()
+    for meta, command in build_log(seed, 600):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(batches, "_plain_count", lambda _command: 0)
+            patch.setattr(acks, "_find_all_leased", lambda _queue, _command: None)
+            expected = general.apply(meta, command)
+        assert fast.apply(meta, command) == expected, f"seed {seed}, entry {meta.index}"
+        assert fast.dump() == general.dump(), f"seed {seed}, entry {meta.index}"
 
 
 def test_a_rejected_publish_fails_no_other_one_of_its_batch(replicas: Replicas) -> None:

@@ -51,6 +51,17 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
     return change
 
 
+def store_if_plain(state: State, meta: Meta, command: AnyCommand) -> Enqueued | None:
+    """Store a publish that is alone in its entry by the fast path, or return None and change nothing."""
+    if not isinstance(command, Enqueue) or state.version < EnqueueBatch.since:
+        return None
+    appender = _Appender(state, meta.index)
+    if not (0 < _plain_count(command) <= limits.BATCH_MESSAGES_MAX and appender.add(command, meta.first_number)):
+        return None
+    appender.end_run()
+    return appender.stored
+
+
 def _plain_count(command: Enqueue) -> int:
     """Return the number of messages if the publish is one well-formed run without special rules, or else 0."""
     if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
@@ -63,7 +74,7 @@ def _plain_count(command: Enqueue) -> int:
 
 
 class _Appender:
-    """The fast path of a batch: it stores consecutive publishes with the same queues and size as one run.
+    """The fast path of publishes: it stores consecutive ones with the same queues and size as one run.
 
     It only accepts. Whatever it declines goes to the rules of `publishing.py`, which decide every rejection.
     """

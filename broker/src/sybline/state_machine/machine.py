@@ -117,7 +117,7 @@ class StateMachine(StateReads, ExchangeReads, SubscriptionReads):
             first = state.requests.repeated(meta)
             if first is not None:
                 return first
-        reply = _execute(state, meta, command)
+        reply = batches.store_if_plain(state, meta, command) or _execute(state, meta, command)
         if state.overflowed:
             dead_letters.move_overflow(state, batches.count_published(command))
         if is_numbered:

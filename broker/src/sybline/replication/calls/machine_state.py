@@ -51,15 +51,10 @@ class MachineState(ReplicatedState):
         self._factory = factory
         self._replied = replied
         self._counters = counters
-        self._machine = factory()
-        self._saved_version = self._machine.version  # as of the last checkpoint
+        self.machine = factory()  # Installing a snapshot replaces the object, so do not keep it.
+        self._saved_version = self.machine.version  # as of the last checkpoint
         # The index of the entry that is being applied, for the log line of a fatal error.
         self.applying_index: int | None = None
-
-    @property
-    def machine(self) -> StateMachine:
-        """The current state. Installing a snapshot replaces the object, so do not keep it."""
-        return self._machine
 
     def apply(self, index: int, term: int, payload: bytes) -> None:
         """Apply one committed entry and pass on its reply.
@@ -78,10 +73,10 @@ class MachineState(ReplicatedState):
             raise FailStop(f"entry {index} cannot be read by this version: {versions.too_old(command.version)}")
         origin, sequence = header.origin, header.sequence
         meta = Meta(index, term, header.now_ms, origin, sequence, header.answered_below)
-        errors = self._machine.internal_errors
-        reply = self._machine.apply(meta, command)
+        errors = self.machine.internal_errors
+        reply = self.machine.apply(meta, command)
         self._counters.entries_applied += 1
-        self._counters.apply_errors += self._machine.internal_errors - errors  # A batch may have several.
+        self._counters.apply_errors += self.machine.internal_errors - errors  # A batch may have several.
         self._replied(origin, sequence, reply)
         self.applying_index = None
 
@@ -91,12 +86,12 @@ class MachineState(ReplicatedState):
 
         With the new version in a checkpoint, an older program rejects the data directory when it starts.
         """
-        return self._machine.version > self._saved_version
+        return self.machine.version > self._saved_version
 
     def begin_capture(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, as a capture for a checkpoint."""
-        self._saved_version = self._machine.version
-        return self._machine.begin_capture(first_page)
+        self._saved_version = self.machine.version
+        return self.machine.begin_capture(first_page)
 
     def restore(self, saved: SavedState) -> None:
         """Replace the state by the one in a checkpoint.
@@ -106,16 +101,16 @@ class MachineState(ReplicatedState):
         """
         with _known_format():
             reader = PageReader(saved.page, is_kept=saved.is_kept)
-            self._machine = self._factory.load_checkpoint(saved.root, reader)
-            self._saved_version = self._machine.version
+            self.machine = self._factory.load_checkpoint(saved.root, reader)
+            self._saved_version = self.machine.version
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
         """Return which messages the queues need between two positions, or in a first part of this range."""
-        return self._machine.live_bodies(start, end, runs_max)
+        return self.machine.live_bodies(start, end, runs_max)
 
     def needs_body(self, start: int, end: int) -> bool:
         """Return whether the queues need any message among the positions from `start` to before `end`."""
-        return self._machine.needs_body(start, end)
+        return self.machine.needs_body(start, end)
 
     @staticmethod
     def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
