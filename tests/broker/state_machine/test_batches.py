@@ -180,6 +180,18 @@ def test_a_consumer_cannot_ack_the_message_of_another_one_in_its_batch(replicas:
     )
 
 
+def test_the_ack_of_a_stream_makes_room_for_a_parked_dead_letter(replicas: Replicas) -> None:
+    root, letters = replicas.root, "small" + limits.DEAD_LETTER_SUFFIX
+    replicas.declare("small", size=1, dead_letter=True)
+    for _ in range(2):
+        replicas.publish("small")
+        replicas.discard(root, "small", replicas.fetch(root, "small"))
+    assert replicas.stats("small").parked == 1
+    ack = Ack(root, letters, ranges_of(replicas.fetch(root, letters)), batch=True, is_final=True)
+    assert replicas.apply(ack) == AckResult(1, ())
+    assert (replicas.stats("small").parked, replicas.stats(letters).ready) == (0, 1)
+
+
 def test_a_broken_stream_fails_only_its_own_message(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 2)
