@@ -217,6 +217,18 @@ async def test_keys_that_no_queue_can_have_are_only_unroutable(member: Amqp, exc
     assert (member.server.count().unroutable, member.api.log.machine.internal_errors) == (len(keys), 0)
 
 
+async def test_a_frame_ends_before_its_keys_exceed_the_routing_budget(
+    member: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
+    channel, keys = await confirming(member), ["a." * 120 + end for end in "1234"]
+    await channel.call("queue.bind", queue="q", exchange="amq.topic", routing_key="#")
+    for key in keys:
+        channel.publish(key, b"x", exchange="amq.topic")
+    assert await confirms(channel, len(keys)) == ["ack"] * len(keys)
+    assert counts(member) == (len(keys), 0)
+
+
 async def test_a_method_sees_earlier_publishes_and_holds_up_only_its_own_channel(member: Amqp) -> None:
     channel = await with_queue(member)
     member.api.log.released.clear()

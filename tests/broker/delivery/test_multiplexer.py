@@ -118,6 +118,19 @@ async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budg
     assert ("x", keys[3]) not in scene.log.machine._state.exchanges._cache
 
 
+async def test_the_routes_of_a_forwarded_frame_are_not_looked_up_beyond_its_budget(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
+    scene = Scene()
+    scene.log.apply(DeclareExchange(scene.root, "x", "topic", ""))
+    scene.log.apply(AddBinding(scene.root, "x", "#", "q", False))
+    scene.multiplexers[0].scheduler.count_consumer("q", 1)
+    keys = ["a." * 120 + end for end in "12"]
+    scene.multiplexers[0].proposed(frame(scene.root, *((key, b"x") for key in keys), exchanges=("x", "x")))
+    assert list(scene.log.machine._state.exchanges._cache) == [("x", keys[0])]
+
+
 async def test_the_acks_of_several_requests_become_one_command_even_if_they_overlap() -> None:
     scene = Scene()
     await asyncio.gather(*(scene.publish() for _ in range(3)))

@@ -65,13 +65,17 @@ class _Flight:
         )
 
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
-        self.bytes = runs_stored = 0
+        self.bytes = runs_stored = steps = 0
         rows: list[EnqueueRun] = []
         is_marked, target, number, queues = False, None, 0, 0
         while waiting and self.bytes < _FRAME_BYTES and len(rows) < _FRAME_MESSAGES_MAX:
             message = waiting[0]
             if message.target is not target:
                 target = message.target
+                if target.destination not in self.key_numbers:
+                    if steps > limits.FRAME_ROUTE_STEPS_MAX // 2:  # AMQP has no retryable rejection.
+                        break
+                    steps += client.machine().route_steps(*target.destination)
                 number = self.key_numbers.setdefault(target.destination, len(self.key_numbers))
                 queues = len(client.machine().queues_of(*target.destination) or ())
             runs_stored += queues

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, Protocol
 
+from sybline import limits
 from sybline.auth.tokens import new_consumer
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
@@ -222,9 +223,10 @@ class LeaseScheduler:
                     published[destination] = published.get(destination, 0) + messages
             elif type(each) is Checkout:
                 self.expect((each.queue,), -each.amount)
-        machine = self._machine()
+        machine, steps = self._machine(), 0
         for destination, messages in published.items():
-            if messages:
+            if messages and steps <= limits.FRAME_ROUTE_STEPS_MAX:  # Apply routes no further keys either.
+                steps += machine.route_steps(*destination)
                 self.expect(machine.queues_of(*destination) or (), messages)
 
     # --- leasing ---

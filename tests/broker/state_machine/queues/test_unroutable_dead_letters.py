@@ -38,7 +38,10 @@ def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
     return ids
 
 
-def test_a_costly_route_counts_as_several_moves(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_own_key", [False, True])
+def test_a_costly_route_counts_as_several_moves(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch, is_own_key: bool
+) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 4)
     declare(replicas, "other")
     replicas.apply(DeclareExchange(replicas.root, "x", "topic", ""))
@@ -46,8 +49,10 @@ def test_a_costly_route_counts_as_several_moves(replicas: Replicas, monkeypatch:
         replicas.apply(AddBinding(replicas.root, "x", pattern, "other", False))
     key = "a." * 120 + "a"
     assert 200 <= replicas.machine.route_steps(key, "x") < 300
-    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_exchange="x", dead_letter_routing_key=key)
-    replicas.apply(batch(replicas.root, *[("q", b"x")] * 4))
+    options = {"dead_letter_exchange": "x", "dead_letter_routing_key": "" if is_own_key else key}
+    declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, **options)
+    replicas.apply(Bind(replicas.root, "q", key))
+    replicas.apply(batch(replicas.root, *[(key if is_own_key else "q", b"x")] * 4))
     replicas.now_ms += TTL_MS
     replicas.apply(Tick())
     assert replicas.stats("q").counters.removed == {"unroutable": 2}

@@ -152,11 +152,12 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
         return False
     is_routed = bool(targets or removal.dead_letter_targets(state, queue, key))
     position = queue.moves.body_position(key)
-    marks = queue.marks_of(key)._replace(routing_key=removal.dead_letter_key(queue, key))
+    routing_key = removal.dead_letter_key(queue, key)
+    marks = queue.marks_of(key)._replace(routing_key=routing_key)
     if is_parked:
         queue.parked.take(1)
     queue.leave(key, 1, span.size_bytes)  # It leaves first, because the queue may be its own target.
-    steps = state.exchanges.route_steps(queue.policy.dead_letter_exchange, removal.dead_letter_key(queue, key))
+    steps = state.exchanges.route_steps(queue.policy.dead_letter_exchange, routing_key)
     state.routed_dead_letters += max(1, len(targets), steps // _STEPS_PER_MOVE)
     for target in targets:
         _enter(state, target, position, size_bytes, marks, facts)
