@@ -1,6 +1,7 @@
 """Tables, pieces, records and pairs beside plain lists and dicts: random changes, and their pages."""
 
 import random
+import tracemalloc
 from collections import OrderedDict
 from copy import copy
 
@@ -13,6 +14,7 @@ from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues import moves, ranges, sorted_pairs
 from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.moves import MoveRecords
+from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.sorted_pairs import SortedPairs
 
@@ -275,3 +277,13 @@ def test_pieces_that_come_with_falling_keys_fill_chunks_as_those_with_rising_one
         held.add(MessageRange(key * 10, 1, 1, 1))
     assert [piece.key for piece in held] == [key * 10 for key in range(100)]
     assert len(held._chunks) <= 2 * 100 / ranges.CHUNK_RANGES
+
+
+def test_a_queue_that_uses_no_feature_takes_less_than_3_kib() -> None:
+    config = QueueConfig(100, 3, dead_letter=False, max_bytes=0)
+    tracemalloc.start()
+    try:
+        queues = [Queue(number, "q", config, "") for number in range(500)]
+        assert tracemalloc.get_traced_memory()[0] / len(queues) < 3 * limits.KIB
+    finally:
+        tracemalloc.stop()

@@ -9,7 +9,7 @@ import struct
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from typing import ClassVar, Final, Self
+from typing import Any, ClassVar, Final, Self
 
 from msgspec import Struct
 
@@ -18,6 +18,8 @@ from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_RANGES: Final = 1024
+# Stands in for a list until its first item. Most lists of most queues stay empty, and would be a fifth of their memory.
+NO_CHUNKS: Final[Any] = ()
 _SPARE_HISTORIES: Final = 32  # Unreferenced histories are compacted only beyond this many.
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
 _HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a range, in their order
@@ -207,8 +209,8 @@ class RangeSet:
     def __init__(self, owner: Paged, chunk_ranges: int = CHUNK_RANGES) -> None:
         """`owner` is the part whose page references the pages of the ranges."""
         self._owner = owner
-        self._firsts: list[int] = []  # smallest key of each chunk
-        self._chunks: list[RangeChunk] = []
+        self._firsts: list[int] = NO_CHUNKS  # smallest key of each chunk
+        self._chunks: list[RangeChunk] = NO_CHUNKS
         self._chunk_ranges = min(chunk_ranges, CHUNK_RANGES)
         self.messages = 0
 
@@ -249,6 +251,8 @@ class RangeSet:
         self._open_chunk(number + 1, rest.keys[0], rest)
 
     def _open_chunk(self, number: int, first: int, chunk: RangeChunk) -> None:
+        if not self._chunks:
+            self._firsts, self._chunks = [], []
         self._firsts.insert(number, first)
         self._chunks.insert(number, chunk)
 
@@ -279,8 +283,7 @@ class RangeSet:
     def clear(self) -> None:
         """Remove everything."""
         self._owner.changes()
-        self._firsts.clear()
-        self._chunks.clear()
+        self._firsts = self._chunks = NO_CHUNKS
         self.messages = 0
 
     # --- queries ---

@@ -5,6 +5,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from sybline.state_machine.queues.ranges import NO_CHUNKS
 from sybline.util.binary import KEYS
 
 CHUNK_PAIRS: Final = 1024
@@ -17,15 +18,17 @@ class SortedPairs:
 
     def __init__(self, pairs: Iterable[tuple[int, int]] = ()) -> None:
         """Take pairs in any order."""
-        self._firsts: list[int] = []
-        self._numbers: list[array[int]] = []
-        self._values: list[array[int]] = []
+        self._firsts: list[int] = NO_CHUNKS
+        self._numbers: list[array[int]] = NO_CHUNKS
+        self._values: list[array[int]] = NO_CHUNKS
         ordered = sorted(pairs)
         for start in range(0, len(ordered), CHUNK_PAIRS):
             numbers, values = zip(*ordered[start : start + CHUNK_PAIRS], strict=True)
             self._insert_chunk(len(self._firsts), array(KEYS, numbers), array(KEYS, values))
 
     def _insert_chunk(self, at: int, numbers: "array[int]", values: "array[int]") -> None:
+        if not self._firsts:
+            self._firsts, self._numbers, self._values = [], [], []
         self._firsts.insert(at, numbers[0])
         self._numbers.insert(at, numbers)
         self._values.insert(at, values)
@@ -58,9 +61,7 @@ class SortedPairs:
 
     def clear(self) -> None:
         """Remove everything."""
-        self._firsts.clear()
-        self._numbers.clear()
-        self._values.clear()
+        self._firsts = self._numbers = self._values = NO_CHUNKS
 
     def get(self, number: int) -> int | None:
         """Return the value of a number, or None if it is not here."""
