@@ -33,7 +33,7 @@ def test_a_message_with_a_large_field_is_the_one_that_protobuf_knows(
     whole = pb.PublishRequest()
     whole.CopyFrom(request)
     whole.bodies = b"".join(parts)
-    encoded = BODIES.encode(request, parts)
+    encoded = BODIES.encode(request, parts, sum(map(len, parts)))
     assert pb.PublishRequest.FromString(encoded) == whole
     for data in (encoded, whole.SerializeToString()):
         message, content, start, end = BODIES.decode(data)
@@ -43,7 +43,7 @@ def test_a_message_with_a_large_field_is_the_one_that_protobuf_knows(
 
 
 def test_the_last_one_of_several_counts() -> None:
-    first, last = (BODIES.encode(pb.PublishRequest(), [letter * 20_000]) for letter in (b"a", b"b"))
+    first, last = (BODIES.encode(pb.PublishRequest(), [letter * 20_000], 20_000) for letter in (b"a", b"b"))
     _, data, start, end = BODIES.decode(first + last)
     assert data[start:end] == b"b" * 20_000
 

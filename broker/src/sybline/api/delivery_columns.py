@@ -26,6 +26,7 @@ class Columns:
         "_last_label",
         "_plain",
         "bodies",
+        "body_bytes",
         "bytes",
         "counts",
         "deliveries",
@@ -53,6 +54,7 @@ class Columns:
         self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
         self.header_numbers: list[int] = []
         self.bodies: list[memoryview] = []
+        self.body_bytes = 0
         self.bytes = 0  # The size of all bodies and metadata.
 
     def has_room_for(self, body_bytes: int, headers: bytes) -> bool:
@@ -74,10 +76,12 @@ class Columns:
             self._last_facts = facts
             self.bytes += _DEATH_BYTES + len(facts.queue.encode())
             self.bytes += sum([_DEATH_BYTES + len(each.queue.encode()) for each in facts.history()])
-        self.bytes += len(bodies)
+        size = len(bodies)
+        self.bytes += size
+        self.body_bytes += size
         self.positions.append(position)
         self.counts.append(count)
-        self.sizes.append(len(bodies) // count)
+        self.sizes.append(size // count)
         self.deliveries.append(delivery)
         self.published_ms.append(published_ms)
         self.header_numbers.append(number)

@@ -4,7 +4,7 @@ import asyncio
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain, repeat
-from operator import itemgetter
+from operator import itemgetter, mul
 from typing import Final, TypeAlias
 
 from sybline.client.errors import BrokerError, PublishError
@@ -128,7 +128,7 @@ class Frame:
         if self.headers:
             request.header_numbers.extend(header_numbers)
             request.headers.extend((pb.Headers(), *(each.message for each in self.headers)))
-        return _BODIES.encode(request, self.bodies)
+        return _BODIES.encode(request, self.bodies, sum(map(mul, counts, row_sizes)))
 
     def _run_ends(self) -> list[int]:
         return [*map(_first_message, self.runs[1:]), len(self.bodies)]

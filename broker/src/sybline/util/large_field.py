@@ -1,6 +1,6 @@
 """Encodes and decodes the one large field of a message, whose bytes protobuf would copy three times."""
 
-from collections.abc import Collection
+from collections.abc import Iterable
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
@@ -30,12 +30,12 @@ class LargeField(Generic[_M]):
         self._kind = kind
         self._name = name
         self._number = kind.DESCRIPTOR.fields_by_name[name].number
+        self._tag = encode_varint(self._number << 3 | _DELIMITED)
 
-    def encode(self, message: _M, parts: Collection[bytes | memoryview]) -> bytes:
-        """Serialize a message that lacks the field, and append the field made of these parts."""
-        size = sum(map(len, parts))
-        head = encode_varint(self._number << 3 | _DELIMITED) + encode_varint(size) if size else b""
-        return b"".join((message.SerializeToString(), head, *parts))
+    def encode(self, message: _M, parts: Iterable[bytes | memoryview], size: int) -> bytes:
+        """Serialize a message that lacks the field, and append the field made of parts with this total size."""
+        head = self._tag + encode_varint(size) if size else b""
+        return b"".join([message.SerializeToString(), head, *parts])
 
     def decode(self, data: bytes) -> Decoded[_M]:
         """Return a message and its field.

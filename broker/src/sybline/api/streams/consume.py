@@ -244,20 +244,20 @@ class ConsumeStream:
         deliveries, facts = self._parts.machine().dead_letters(queue, deliveries)
         if not facts and (cached := self._bodies.cached_columns(queue, deliveries)) is not None:
             await self._write(response, cached)
-            self._consumer.sent(sum(map(len, cached.bodies)), 0)
+            self._consumer.sent(cached.body_bytes, 0)
             return
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         async for columns in self._bodies.read_columns(queue, deliveries, facts, within_s=DISK_S):
             missing -= sum(columns.counts)
-            body_bytes += sum(map(len, columns.bodies))
+            body_bytes += columns.body_bytes
             await self._write(response, columns)
             response = pb.ConsumeResponse()
         self._consumer.sent(body_bytes, missing)
 
     def _write(self, response: pb.ConsumeResponse, columns: Columns) -> Awaitable[None]:
         columns.fill(response, wall_time(self._parts))
-        return self._call.context.write(_BODIES.encode(response, columns.bodies))
+        return self._call.context.write(_BODIES.encode(response, columns.bodies, columns.body_bytes))
 
 
 def _parse(raw: bytes) -> pb.ConsumeRequest:
