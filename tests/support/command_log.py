@@ -137,7 +137,7 @@ class CommandLog:
         makers, weights = zip(*self._makers, strict=True)
         while len(self.log) < length:
             # The rules of each version apply to a part of the log, and those of the newest to the largest part.
-            if self._machine.version < min(versions.FIRST + 4 * len(self.log) // length, versions.KNOWN):
+            if self._machine.version < min(versions.FIRST + 6 * len(self.log) // length, versions.KNOWN):
                 self._append(RaiseVersion(self._machine.version + 1))
             if not self._able():
                 self._append(self._login("root"))

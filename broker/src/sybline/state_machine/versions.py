@@ -13,7 +13,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 3  # the newest version that this program knows
+KNOWN: Final = 4  # the newest version that this program knows
 
 
 def too_old(version: int) -> str:
