@@ -38,6 +38,9 @@ MESSAGES_READ_AT_ONCE: Final = 10_000  # The messages of a batch that are parsed
 # The most runs that one publish stores. A run is consecutive messages with the same key and size, and costs each bound
 # queue about 6 us. In a full request of 100-byte messages, every message may be its own run.
 PUBLISHED_RUNS_MAX: Final = 40_000
+# A member splits the batches that it builds, and the frames of streams, into log entries of about this cost. A unit is
+# one run in one queue without options, about 4 us.
+PUBLISH_COST_MAX: Final = 10_000
 BATCH_KEYS_MAX: Final = 10_000  # The most distinct routing keys in a batch, so that its log entry fits ENTRY_BYTES_MAX.
 IDEMPOTENCY_KEY_BYTES_MAX: Final = 128  # The longest idempotency key.
 HEADERS_MAX: Final = 100  # The most headers of a message.

@@ -232,6 +232,10 @@ class StateReads:
         queues = self._state.route(exchange, routing_key)
         return None if queues is None else tuple(queue.name for queue in queues)
 
+    def run_cost(self, routing_key: str, exchange: str, *, is_marked: bool) -> int:
+        """Estimate the work of storing one run with this destination; see `limits.PUBLISH_COST_MAX`."""
+        return publishing.run_cost(self._state.route(exchange, routing_key) or (), is_marked=is_marked)
+
     def route_steps(self, routing_key: str, exchange: str) -> int:
         """Return the work of routing a key, which is 0 for the default exchange (R-7)."""
         return self._state.exchanges.route_steps(exchange, routing_key)

@@ -21,6 +21,8 @@ from sybline.state_machine.state import State
 
 _KEYS_NAMED_MAX = 10
 _SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
+_MARKED_COST: Final = 4
+_COST_BY_OVERFLOW: Final = {"reject": _MARKED_COST, "skip": _MARKED_COST, "drop_oldest": 10}
 WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_FITS)
 
 
@@ -217,6 +219,12 @@ def check_run_count(runs: int) -> Rejected | None:
     if runs <= limits.PUBLISHED_RUNS_MAX:
         return None
     return Rejected(Reason.BATCH_TOO_MIXED, values=(runs, limits.PUBLISHED_RUNS_MAX))
+
+
+def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
+    """Estimate the work of storing one run in these queues, in units of PUBLISH_COST_MAX. No rule depends on it."""
+    plain = _MARKED_COST if is_marked else 1
+    return sum([plain if each.is_plain else _COST_BY_OVERFLOW[each.policy.overflow] for each in queues])
 
 
 def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
