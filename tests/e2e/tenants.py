@@ -37,7 +37,7 @@ WRONG_SPECS: Final = (
     ("SyblineQueue", {"maxMessages": 0}, "spec.maxMessages"),
     ("SyblineQueue", {"maxBytes": "lots"}, "spec.maxBytes"),
     ("SyblineQueue", {"maxMesages": 5}, "unknown field"),
-    ("SyblineQueue", {"routingKeys": ["a,b"]}, "spec.routingKeys[0]"),
+    ("SyblineQueue", {"routingKeys": ["a\tb"]}, "spec.routingKeys[0]"),
     ("SyblineQueue", {"onDelete": "Purge"}, "spec.onDelete"),
     ("SyblineQueue", {"deadLetterQueue": {"maxMessages": 5}}, "needs deadLetters"),
     ("SyblineUser", {"username": "a:b"}, "spec.username"),

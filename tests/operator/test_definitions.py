@@ -85,7 +85,7 @@ def test_a_spec_from_which_no_member_could_start_is_refused_with_the_field(spec:
             "users: {ann: {password_file: ann}}",
             "definitions.yaml line 1: users: ann: the ConfigMap and",
         ),
-        ("queues: {'a,b': {}}", "definitions.yaml: queue name must not contain ','"),
+        ('queues: {"a\\tb": {}}', "definitions.yaml: queue name must not contain control"),
         ("roles: {clerk: {Fetch: {allow: ['*']}}}", "definitions.yaml: invalid field found: 'Fetch'"),
         (
             "settings: {queues.lease_s: 9999}",

@@ -1199,7 +1199,7 @@ spec:
                   description: Name of the queue in the broker. Defaults to the resource's name. It cannot be changed.
                   type: string
                   maxLength: 255
-                  pattern: &name '^[^,*\s]([^,*\x00-\x1f]*[^,*\s])?$'
+                  pattern: &name '^[^\x00-\x1f]+$'
                 routingKeys:
                   description: The routing keys whose messages the queue receives. Defaults to the queue's name.
                   type: array
@@ -1454,7 +1454,7 @@ spec:
                   type: array
                   maxItems: 64
                   x-kubernetes-list-type: set
-                  items: {type: string, maxLength: 255, pattern: '^(\*|[^,*\s]([^,*\x00-\x1f]*[^,\s])?)$'}
+                  items: {type: string, maxLength: 255, pattern: '^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$'}
                 consume:
                   <<: *entities
                   description: The queues from which the user may consume. A trailing * matches a prefix.

@@ -8,7 +8,6 @@ INTENDED: dict[str, tuple[str, str]] = {
     "headers_exchange": (REFUSED, "Sybline routes by key only"),
     "reject_publish_dlx": (REFUSED, "a rejected publish is not dead-lettered"),
     "consumer_priority": (REFUSED, "Sybline has no consumer priorities"),
-    "name_with_comma": (REFUSED, "names in Sybline have no commas"),
     "names_with_a_slash": (f"{REFUSED}.* class_id=40 ", "in permissions, a slash separates the exchange from the key"),
     "sender_selected_routing": (REFUSED, "CC and BCC are refused, since ignoring them would lose messages"),
     "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),

@@ -142,7 +142,7 @@ def test_one_message_and_a_batch_of_one_are_the_same_content() -> None:
     [
         (("k", b""), "data", "data must contain some information in message 1"),
         (("", b"a"), "routingKey", "routingKey cannot be empty in message 1"),
-        (("*", b"a"), "routingKey", "routingKey must not be '*', which means any in message 1"),
+        (("\t", b"a"), "routingKey", r"routingKey must not contain control characters: '\x09' in message 1"),
         (
             ("k", bytes(limits.BODY_BYTES_DEFAULT + 1)),
             "data",

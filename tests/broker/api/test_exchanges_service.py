@@ -6,6 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.versions import needed_by
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 from sybline.v1 import exchanges_pb2 as pb
@@ -72,7 +73,7 @@ async def test_invalid_requests_name_what_is_wrong(client: Client) -> None:
         ("UpdateExchange", {"name": "events"}, "alternate is required"),
         ("Bind", {"exchange": "events"}, "exactly one of"),
         ("Bind", {"exchange": "events", "queue": "q", "destination_exchange": "x"}, "exactly one of"),
-        ("Bind", {"exchange": "events", "queue": "q", "routing_key": "a,b"}, "must not contain ','"),
+        ("Bind", {"exchange": "events", "queue": "q", "routing_key": "a\tb"}, "must not contain control"),
         ("Bind", {"exchange": "events", "queue": "shop.q", "routing_key": "#.#.#"}, "more than 2 '#' wildcards"),
         ("ListBindings", {"page_token": "junk"}, "page_token must be"),
         ("ListBindings", {"page_size": 1_001}, "exceeds the limit of 1000"),
@@ -156,3 +157,23 @@ async def test_an_access_check_follows_the_route_of_an_exchange(api: Api, client
     ]
     assert (allowed.allowed, denied.allowed) == (True, False)
     assert "access list of queue 'bank.q'" in denied.text
+
+
+@pytest.mark.parametrize("name", ["Type, Assembly", "*", " padded "])
+async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(client: Client, name: str) -> None:
+    await client.create_queue(name)
+    await call(client, "CreateExchange", name=name, kind=TOPIC)
+    for key in (name, "z"):
+        await call(client, "Bind", exchange=name, routing_key=key, queue=name)
+    first = await call(client, "ListBindings", exchange=name, page_size=1)
+    second = await call(client, "ListBindings", exchange=name, page_size=1, page_token=first.next_page_token)
+    assert rows(first) + rows(second) == [f"{name} {name} {name}>", f"{name} z {name}>"]
+
+
+@pytest.mark.parametrize(("name", "version"), [("a.b", 3), ("a,b", 4), ("*", 4), ("a ", 4)])
+def test_a_name_that_earlier_members_reject_waits_for_their_upgrade(api: Api, name: str, version: int) -> None:
+    assert needed_by(DeclareExchange(api.admin, name, "topic")) == version
+    for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
+        policy = QueuePolicy(dead_letter_routing_key=names[2])
+        assert needed_by(DeclareQueue(api.admin, *names[:2], 10, -1, False, policy=policy)) == version
+    assert needed_by(AddBinding(api.admin, "x", name, "q")) == (3 if name == "*" else version)

@@ -195,10 +195,6 @@ def test_what_the_contract_allows_passes(check: Callable[[Any], None], request_:
     [
         ("a\nb", r"must not contain control characters: 'a\x0ab'"),
         ("a\x85b", r"must not contain control characters: 'a\x85b'"),
-        ("a,b", "must not contain ',': 'a,b'"),
-        (" a", "must not begin or end with white space: ' a'"),
-        ("a\u3000", "must not begin or end with white space: 'a\u3000'"),
-        ("*", "must not be '*', which means any"),
     ],
 )
 def test_a_name_that_is_not_allowed_says_why(name: str, text: str) -> None:
@@ -210,13 +206,7 @@ def test_a_name_that_is_not_allowed_says_why(name: str, text: str) -> None:
 
 @given(st.text(min_size=1, max_size=260))
 def test_a_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
-    is_allowed = (
-        len(name.encode()) <= 255
-        and "," not in name
-        and name == name.strip()
-        and name != "*"
-        and not any(ord(c) < 0x20 or 0x7F <= ord(c) <= 0x9F for c in name)
-    )
+    is_allowed = len(name.encode()) <= 255 and not any(ord(c) < 0x20 or 0x7F <= ord(c) <= 0x9F for c in name)
     for check in (validation.check_queue_name, validation.check_routing_key):
         if is_allowed:
             check(name)

@@ -8,7 +8,13 @@ from hypothesis import strategies as st
 
 from sybline import limits
 from sybline.api.errors import build_text
-from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
+from sybline.auth.role_documents import (
+    BadRoleDocument,
+    RoleDocument,
+    parse_role_document,
+    show_permission,
+    write_role_document,
+)
 from sybline.state_machine.actions import ADMIN_ACTIONS, Action
 from sybline.state_machine.commands import Permission
 
@@ -223,3 +229,20 @@ def test_any_text_is_either_a_role_or_refused(raw: str) -> None:
         for entity in (*permission.allow, *permission.deny):
             assert 1 <= len(entity.encode()) <= limits.QUEUE_NAME_BYTES_MAX
             assert "," not in entity
+
+
+def test_each_string_of_an_array_is_one_entry_whose_name_may_have_commas() -> None:
+    document = parse_role_document('{"role": "rr", "actions": {"Ack": ["allow:Type, Assembly*", "deny:a,b"]}}')
+    assert document.permissions == (Permission("Ack", ("Type, Assembly*",), ("a,b",)),)
+    assert parse_role_document(write_role_document("rr", document.permissions)) == document
+
+
+def test_a_string_keeps_its_meaning_whatever_looks_like_an_escape() -> None:
+    raw = json.dumps({"role": "rr", "actions": {"Ack": 'allow:a\\,deny:"b,deny:c%2C"'}})
+    assert parse_role_document(raw).permissions == (Permission("Ack", ("a\\",), ('"b', 'c%2C"')),)
+
+
+@pytest.mark.parametrize("entity", ["a,deny:b", "a, allow :*"])
+def test_a_list_of_entries_is_not_taken_for_a_name(entity: str) -> None:
+    with pytest.raises(BadRoleDocument, match="second entry"):
+        parse_role_document(write_role_document("rr", [Permission("Ack", (entity,), ())]))

@@ -92,7 +92,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
         ({"overflow": "drop"}, "overflow must be reject, skip or drop_oldest, not 'drop'"),
         ({"exclusive": 1}, "exclusive must be true or false"),
         ({"dead_letter_exchange": "a/b"}, "dead_letter_exchange must not contain '/'"),
-        ({"dead_letter_routing_key": "a,b"}, "dead_letter_routing_key must not contain ','"),
+        ({"dead_letter_routing_key": "a\tb"}, "dead_letter_routing_key must not contain control"),
         ({"dead_letter_exchange": "x", "dead_letters": True}, "dead_letter_exchange cannot be set on a queue that has"),
         ({"auto_delete": True, "overflow": "reject"}, "overflow must be skip or drop_oldest"),
         ({"retry_delay_ms": 3_600_001}, "retry_delay_max_ms must be at least retry_delay_ms"),

@@ -22,8 +22,8 @@ def file(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("content", "text"),
     [
-        ("queues: {'a,b': {}}", "queue name must not contain ',': 'a,b'"),
-        ("queues: {orders: {routing_keys: ['*']}}", "routingKey must not be '*'"),
+        ('queues: {"a\\tb": {}}', "queue name must not contain control characters"),
+        ("queues: {orders: {routing_keys: ['']}}", "routingKey cannot be empty"),
         ("roles: {clerk: {Fetch: {allow: ['*']}}}", "Fetch"),
         ("users: {'a b': {}}", "username must consist of printable ASCII"),
         ("users: {shop: {password_hash: secret}}", "password hash must have the form $scrypt$"),

@@ -80,9 +80,8 @@ def check_new_exchange_name(name: str, *, field: str) -> None:
 
 
 def check_binding_key(key: str, *, field: str) -> None:
-    """Check the routing key or pattern of a binding to a named exchange. It may be empty, or `*`."""
-    if key != "*":
-        _check_name(key, "routing key", field, limits.QUEUE_NAME_BYTES_MAX)
+    """Check the routing key or pattern of a binding to a named exchange. It may be empty."""
+    _check_name(key, "routing key", field, limits.QUEUE_NAME_BYTES_MAX)
 
 
 def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:
@@ -92,12 +91,6 @@ def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:
         raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", label, size, bytes_max)
     if _CONTROL.search(name):
         raise invalid(field, "{} must not contain control characters: {}", label, name)
-    if "," in name:
-        raise invalid(field, "{} must not contain ',': {}", label, name)
-    if name != name.strip():
-        raise invalid(field, "{} must not begin or end with white space: {}", label, name)
-    if name == "*":
-        raise invalid(field, "{} must not be '*', which means any", label)
 
 
 def check_user_name(name: str, *, field: str = "username") -> None:

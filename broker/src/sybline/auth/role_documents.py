@@ -18,6 +18,7 @@ from sybline.state_machine.commands import Permission
 _ALLOW: Final = "allow"
 _DENY: Final = "deny"
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_SECOND_ENTRY: Final = re.compile(r",\s*(allow|deny)\s*:")  # Read as part of a name, it would deny nothing.
 _ACTIONS: Final = {action.value: action for action in Action}
 # Wildcard syntax of other products. Read as a literal name, it would not deny what its author meant to deny.
 _FOREIGN_PATTERN: Final = re.compile(
@@ -55,7 +56,8 @@ class RoleDocument:
 def parse_role_document(raw: str) -> RoleDocument:
     """Return the name and permissions of a role document. Other top-level keys are ignored.
 
-    An action may appear more than once, as in the original's documents. Its entries are merged.
+    An action may appear more than once, as in the original's documents. Its entries are merged. Commas separate
+    the entries of a string. In an array each string is one entry, whose name may contain commas.
 
     Raises:
         BadRoleDocument: the text is not a role document.
@@ -77,31 +79,36 @@ def parse_role_document(raw: str) -> RoleDocument:
 
 
 def show_permission(permission: Permission) -> str:
-    """Return a permission as a document spells it, such as `deny:q1,allow:*`."""
-    denied = [f"{_DENY}:{entity}" for entity in permission.deny]
-    return ",".join([*denied, *(f"{_ALLOW}:{entity}" for entity in permission.allow)])
+    """Return a permission as one line, such as `deny:q1,allow:*`."""
+    return ",".join(_write_entries(permission))
+
+
+def _write_entries(permission: Permission) -> list[str]:
+    return [*(f"{_DENY}:{each}" for each in permission.deny), *(f"{_ALLOW}:{each}" for each in permission.allow)]
 
 
 def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
     """Return the document of a role. Callers pass it to `parse_role_document`, so both APIs share one validation.
 
     Raises:
-        BadRoleDocument: an entity is given for an action that takes none, or a name contains a comma.
+        BadRoleDocument: an entity is given for an action that takes none.
     """
     actions: dict[str, list[str]] = {}
     for permission in permissions:
-        for entity in (*permission.allow, *permission.deny):
-            if "," in entity:  # A comma separates entries, so `a,allow:*` would inject a permission.
-                raise BadRoleDocument("invalid entity: {} must not contain ','; give each name by itself", entity)
         entries = actions.setdefault(permission.action, [])
         action, is_any = _ACTIONS.get(permission.action), {*permission.allow, *permission.deny} == {ANY}
         if action not in ADMIN_ACTIONS or (action in NAMED_ACTIONS and not is_any):
-            entries.append(show_permission(permission))
+            entries += _write_entries(permission) or [""]  # The parser rejects a permission without entries.
         elif not is_any:
             raise BadRoleDocument("invalid entity: {} is allowed or denied on '*', on nothing else", permission.action)
         else:
             entries.append(_DENY if permission.deny else _ALLOW)
-    return json.dumps({"role": name, "actions": {action: ",".join(each) for action, each in actions.items()}})
+    return json.dumps({"role": name, "actions": {action: _join_entries(each) for action, each in actions.items()}})
+
+
+def _join_entries(entries: list[str]) -> str | list[str]:
+    """Prefer the string, because a role that is created again is compared with the text that a release has stored."""
+    return entries if any("," in each for each in entries) else ",".join(entries)
 
 
 # --- JSON, strictly ---
@@ -160,9 +167,12 @@ def _parse_permission(field: str, values: Sequence[object]) -> Permission:
         raise BadRoleDocument("invalid field found: {}", field)
     entries: list[tuple[str, str]] = []
     for value in values:
-        if not isinstance(value, str):
+        takes_names = action not in ADMIN_ACTIONS or action in NAMED_ACTIONS
+        if takes_names and isinstance(value, list) and value and all(isinstance(each, str) for each in value):
+            entries += [_parse_entry(each, action) for each in value]
+        elif not isinstance(value, str):
             raise BadRoleDocument("invalid permission: {} must be a string", field)
-        if action in ADMIN_ACTIONS and not (action in NAMED_ACTIONS and ":" in value):
+        elif action in ADMIN_ACTIONS and not (action in NAMED_ACTIONS and ":" in value):
             entries.append((_check_verdict(value, action), ANY))
         else:
             entries += [_parse_entry(each, action) for each in value.split(",")]
@@ -190,6 +200,8 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
         )
     if _CONTROL.search(entity):
         raise BadRoleDocument("invalid entity: {} must not contain control characters", entity)
+    if _SECOND_ENTRY.search(entity):
+        raise BadRoleDocument("invalid entity: {} contains a second entry; give each name by itself", entity)
     if _FOREIGN_PATTERN.search(entity):
         raise BadRoleDocument("invalid entity: {} is not understood; write a name, or its beginning and '*'", entity)
     return _check_verdict(verdict.strip(), action), entity

@@ -40,6 +40,6 @@ def destinations_of(exchange: str, kind: str | None, routing_key: str) -> list[D
         destinations.append(Destination(f"{exchange}/{_ANY_KEY}", is_optional=kind is None))
     if routing_key != _WORKER_EVENTS and routing_key.partition(".")[0] == "worker":
         destinations.append(Destination(f"{exchange}/{_WORKER_EVENTS}", is_optional=True))
-    if "/" not in exchange and routing_key == routing_key.strip():  # the cluster's exchanges do not allow the others
+    if "/" not in exchange and routing_key == routing_key.strip():  # Release 0.3.0 rejects the others.
         destinations.append(Destination(routing_key, exchange, is_optional=True))
     return destinations

@@ -6,7 +6,7 @@ The values are stored in checkpoints and in users' documents, so their meaning n
 from enum import StrEnum
 from typing import Final
 
-ANY: Final = "*"  # The entity that matches everything. No queue or key can have this name (Z-2).
+ANY: Final = "*"  # The entity that matches everything. Nothing else matches a queue or key of this name.
 
 
 class Action(StrEnum):

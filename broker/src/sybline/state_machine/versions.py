@@ -6,7 +6,7 @@ announced support. A new command, field or rule is never used before its version
 lists the changes of each version and explains how to add one.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import ClassVar, Final, NamedTuple
 
@@ -14,6 +14,7 @@ from msgspec import Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
 KNOWN: Final = 4  # the newest version that this program knows
+FREE_NAMES_SINCE: Final = 4  # Earlier members reject `*`, commas and surrounding white space in requests (Z-2).
 
 
 def too_old(version: int) -> str:
@@ -35,11 +36,19 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
     since: ClassVar[int] = FIRST  # The state version from which this may be written.
     fields_since: ClassVar[Mapping[str, int]] = {}  # The same for fields that were added later.
 
+    def new_names(self) -> Iterable[str]:
+        """Return the names and keys that this adds to the state. Clients must be able to use them at every member."""
+        return ()
+
 
 def needed_by(value: Stored) -> int:
     """Return the version that a cluster must have reached before this may be written."""
     used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
-    return max(used, default=type(value).since)
+    needed = max(used, default=type(value).since)
+    for name in value.new_names():
+        if "," in name or name == "*" or name != name.strip():
+            return max(needed, FREE_NAMES_SINCE)
+    return needed
 
 
 def trimmed(value: Stored) -> Stored | list[object]:

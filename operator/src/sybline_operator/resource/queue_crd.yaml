@@ -74,7 +74,7 @@ spec:
                   description: Name of the queue in the broker. Defaults to the resource's name. It cannot be changed.
                   type: string
                   maxLength: 255
-                  pattern: &name '^[^,*\s]([^,*\x00-\x1f]*[^,*\s])?$'
+                  pattern: &name '^[^\x00-\x1f]+$'
                 routingKeys:
                   description: The routing keys whose messages the queue receives. Defaults to the queue's name.
                   type: array

@@ -72,7 +72,7 @@ spec:
                   type: array
                   maxItems: 64
                   x-kubernetes-list-type: set
-                  items: {type: string, maxLength: 255, pattern: '^(\*|[^,*\s]([^,*\x00-\x1f]*[^,\s])?)$'}
+                  items: {type: string, maxLength: 255, pattern: '^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$'}
                 consume:
                   <<: *entities
                   description: The queues from which the user may consume. A trailing * matches a prefix.

@@ -30,6 +30,7 @@ def test_a_real_export_is_converted() -> None:
         "orders": NO_LIMITS | drops | {"deliveries": 21, "dead_letter_exchange": "dead"},
         "orders.failed": NO_LIMITS,
         "transient": NO_LIMITS,
+        "a,b": NO_LIMITS,
         "retry": NO_LIMITS | drops | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
         "cache.prices": NO_LIMITS
         | counts_ready
@@ -56,7 +57,6 @@ def test_a_real_export_is_converted() -> None:
 def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> None:
     _, reasons = imported(WHOLE_BROKER.read_bytes())
     expected = {
-        "queue a,b": "must not contain ','",
         "queue clicks": "streams",
         "queue scratch": "temporary",
         "queue transient": "durable here",
@@ -206,7 +206,11 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
             "binding of queue q to amq.topic with the key #.a.#.b.#",
             "at most 2",
         ),
-        ({"bindings": [binding("amq.direct", "a,b")]}, "binding of queue q to amq.direct with the key a,b", "','"),
+        (
+            {"bindings": [binding("amq.direct", "a\tb")]},
+            "binding of queue q to amq.direct with the key a\tb",
+            "control",
+        ),
         ({"bindings": [binding("amq.match")]}, "binding of queue q to amq.match", "not imported"),
         ({"bindings": [binding("amq.fanout", "", "e", "exchange")]}, "binding of exchange e to amq.fanout", "internal"),
         ({"policies": [policy("a", {"expires": 5000}, pattern=r"\Qq\E")]}, "policy a", "PCRE"),

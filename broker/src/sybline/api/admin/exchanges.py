@@ -26,7 +26,6 @@ from sybline.state_machine.topology_access import binding_entities
 from sybline.v1 import exchanges_pb2 as pb
 
 _BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
-_SEPARATOR: Final = ","  # It joins the fields of a page token. No name contains it.
 
 
 class ExchangeAdministration:
@@ -170,11 +169,13 @@ def _show_binding(binding: Binding) -> pb.Binding:
 
 
 def _write_token(last: Binding) -> str:
-    return _SEPARATOR.join((last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))))
+    """Members of release 0.3.0 read only commas between the fields. No name contains a line feed."""
+    fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
+    return ("\n" if any("," in each for each in fields) else ",").join(fields)
 
 
 def _read_token(token: str) -> Binding:
-    match token.split(_SEPARATOR):
+    match token.split("\n" if "\n" in token else ","):
         case [""]:
             return _BEFORE_ALL
         case [exchange, routing_key, destination, "0" | "1" as to_exchange]:

@@ -2,6 +2,7 @@
 
 from typing import TypeAlias
 
+from sybline.state_machine.actions import ANY
 from sybline.state_machine.commands.base import Caller, Command, Owner, PasswordHash
 from sybline.state_machine.versions import Stored
 
@@ -68,6 +69,9 @@ class CreateRole(Command, frozen=True, tag=36):
     has_names: bool = False  # See `roles.has_names`. The field only requires state version 3.
     fields_since = {"has_patterns": 2, "has_names": 3}
 
+    def new_names(self) -> tuple[str, ...]:
+        return _named_entities(self.permissions)
+
 
 class ReplaceRole(Command, frozen=True, tag=42):
     """Replace the role of this name (A-6). The fields are those of CreateRole."""
@@ -80,6 +84,9 @@ class ReplaceRole(Command, frozen=True, tag=42):
     since = 2
     fields_since = {"has_names": 3}
 
+    def new_names(self) -> tuple[str, ...]:
+        return _named_entities(self.permissions)
+
 
 class Permission(Stored, frozen=True):
     """The part of a role about one action. An action that takes no names has `*` as its only entity."""
@@ -87,6 +94,10 @@ class Permission(Stored, frozen=True):
     action: str
     allow: tuple[str, ...]  # "*" matches any entity. From version 2 on, "a*" matches a prefix.
     deny: tuple[str, ...]
+
+
+def _named_entities(permissions: tuple[Permission, ...]) -> tuple[str, ...]:
+    return tuple(entity for each in permissions for entity in (*each.allow, *each.deny) if entity != ANY)
 
 
 class DeleteRole(Command, frozen=True, tag=37):
@@ -120,6 +131,9 @@ class ApplyUser(Command, frozen=True, tag=43):
     password_version: str
     grace_ms: int
     since = 3
+
+    def new_names(self) -> tuple[str, ...]:
+        return _named_entities(self.permissions)
 
 
 class ReleaseUser(Command, frozen=True, tag=44):

@@ -17,12 +17,18 @@ class DeclareExchange(Command, frozen=True, tag=80):
     declaration: bytes = b""  # As in `DeclareQueue`.
     since = 3
 
+    def new_names(self) -> tuple[str, ...]:
+        return self.name, self.alternate
+
 
 class ConfigureExchange(Command, frozen=True, tag=81):
     caller: Caller
     name: str
     alternate: str
     since = 3
+
+    def new_names(self) -> tuple[str, ...]:
+        return (self.alternate,)
 
 
 class DeleteExchange(Command, frozen=True, tag=82):
@@ -40,6 +46,9 @@ class AddBinding(Command, frozen=True, tag=83):
     destination: str
     to_exchange: bool = False
     since = 3
+
+    def new_names(self) -> tuple[str, ...]:
+        return () if self.routing_key == "*" else (self.routing_key,)  # This pattern is as old as exchanges.
 
 
 class RemoveBinding(Command, frozen=True, tag=84):

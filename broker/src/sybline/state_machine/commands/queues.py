@@ -6,6 +6,10 @@ from sybline.state_machine.commands.base import Caller, Command, Owner, Position
 from sybline.state_machine.policy import QueuePolicy
 
 
+def _dead_letter_names(policy: QueuePolicy | None) -> tuple[str, ...]:
+    return () if policy is None else (policy.dead_letter_exchange, policy.dead_letter_routing_key)
+
+
 class DeclareQueue(Command, frozen=True, tag=16):
     caller: Caller
     name: str
@@ -17,6 +21,9 @@ class DeclareQueue(Command, frozen=True, tag=16):
     policy: QueuePolicy | None = None  # None means the default policy for a new queue, and matches any existing one.
     declaration: bytes = b""  # A new queue keeps it for the adapter, which compares later declarations with it.
     fields_since: ClassVar = {"policy": 3, "declaration": 3}
+
+    def new_names(self) -> tuple[str, ...]:
+        return self.name, self.routing_key, *_dead_letter_names(self.policy)
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -55,6 +62,9 @@ class Bind(Command, frozen=True, tag=20):
     queue: str
     routing_key: str
 
+    def new_names(self) -> tuple[str, ...]:
+        return (self.routing_key,)
+
 
 class Unbind(Command, frozen=True, tag=21):
     caller: Caller
@@ -84,6 +94,9 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     expected: tuple[int, int, int, QueuePolicy] | None = None
     since = 2
     fields_since: ClassVar = {"policy": 3, "expected": 3}
+
+    def new_names(self) -> tuple[str, ...]:
+        return _dead_letter_names(self.policy)
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):
