@@ -27,7 +27,10 @@ async def greeted(amqp: Amqp) -> AmqpClient:
     return client
 
 
-def start_ok(properties: bytes = b"", mechanism: bytes = b"PLAIN", response: bytes = b"") -> bytes:
+WANTS_CLOSE = encode_table({"capabilities": {"authentication_failure_close": True}})
+
+
+def start_ok(properties: bytes = WANTS_CLOSE, mechanism: bytes = b"PLAIN", response: bytes = b"") -> bytes:
     response = response or f"\0{ADMIN}\0{ADMIN_PASSWORD}".encode()
     fields = with_length(properties, 4) + with_length(mechanism, 1) + with_length(response, 4) + b"\0"
     return frame(METHOD, 0, b"\0\x0a\0\x0b" + fields)

@@ -67,7 +67,7 @@ PUBLISH = method_frame(1, "basic.publish", routing_key="q")
 BROKEN = {
     "larger than agreed": (struct.pack(">BHI", METHOD, 1, 4097), 501, "exceeds the limit of 4096"),
     "no end mark": (HEARTBEAT[:-1] + b"\0", 501, "does not end"),
-    "unknown frame type": (frame(9, 1, b""), 505, "type 9"),
+    "unknown frame type": (frame(9, 1, b""), 501, "type 9"),
     "unknown method": (frame(METHOD, 1, b"\0\x3c\0\xff"), 503, "unknown method 255 of class 60"),
     "no method": (frame(METHOD, 1, b""), 502, "extends beyond"),
     "short content header": (PUBLISH + frame(2, 1, b"\0\x3c"), 502, "only 2 bytes"),

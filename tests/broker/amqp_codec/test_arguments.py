@@ -17,6 +17,7 @@ LIMITED = {"overflow": "drop_oldest", "limits_exclude_unacked": True}
 DROPS = {"drop_unroutable_dead_letters": True}
 TRANSLATED = [
     ({}, {}),
+    ({"x-priority": 5, "x-stream-offset": "first"}, {}),
     ({"x-unknown": [1], "x-queue-mode": "lazy", "x-queue-type": "quorum", "x-message-ttl": None}, {}),
     ({"x-message-ttl": 5_000}, {"message_ttl_ms": 5_000}),
     ({"x-message-ttl": 0}, {"message_ttl_ms": limits.TTL_MS_MIN}),
@@ -49,8 +50,6 @@ REFUSED = [
     ("x-overflow", "reject-publish-dlx", "use drop-head or reject-publish"),
     ("x-queue-type", "stream", "streams are not supported"),
     ("x-queue-type", "other", "classic or quorum"),
-    ("x-stream-offset", "first", "streams are not supported"),
-    ("x-priority", 5, "x-single-active-consumer"),
     (DLX, b"\xff", "string"),
     (DLX, "sybline", f"needs {DLK}"),
     (DLK, "key", f"needs {DLX}"),
@@ -66,6 +65,19 @@ def test_a_refusal_names_the_argument_and_the_remedy() -> None:
     for name, value, remedy in REFUSED:
         with pytest.raises(ValueError, match=f"invalid arg '{name}': .*{remedy}"):
             arguments.queue_options({name: value})
+
+
+def test_a_consumer_has_no_priority_and_no_offset() -> None:
+    for name, remedy in {"x-priority": "x-single-active-consumer", "x-stream-offset": "streams"}.items():
+        with pytest.raises(ValueError, match=f"invalid arg '{name}': .*{remedy}"):
+            arguments.check_consumer({name: 5})
+
+
+def test_only_a_positive_number_is_a_delay() -> None:
+    for value in (7, 6.5, "7"):
+        assert arguments.delay_ms({"x-delay": value}) == 7
+    for value in (None, -7, "PT5S", "inf", float("nan"), True, [7], b"\xff"):
+        assert arguments.delay_ms({"x-delay": value}) == 0
 
 
 VALUES = (
@@ -97,8 +109,8 @@ def test_an_exchange_has_its_type_or_its_delayed_type() -> None:
 
 
 def test_an_alternate_exchange_is_no_default_exchange() -> None:
-    assert arguments.alternate_exchange({}) == ""
+    assert arguments.alternate_exchange({}) == arguments.alternate_exchange({"alternate-exchange": ""}) == ""
     assert arguments.alternate_exchange({"alternate-exchange": "other"}) == "other"
-    for name in ("", "sybline", BY_QUEUE_NAME, 5):
+    for name in ("sybline", BY_QUEUE_NAME, 5):
         with pytest.raises(ValueError, match="invalid arg 'alternate-exchange'"):
             arguments.alternate_exchange({"alternate-exchange": name})

@@ -18,7 +18,7 @@ from tests.support.amqp_values import PROPERTIES, SENT_TABLES, SHORT_STRINGS, as
 
 THEIRS = {each.name: each for each in commands.INDEX_MAPPING.values()}
 # A member offers no mechanism with a challenge, and refuses update-secret.
-UNKNOWN = ("Connection.Secure", "Connection.SecureOk", "Connection.UpdateSecretOk")
+UNKNOWN = ("Connection.Secure", "Connection.SecureOk")
 KNOWN = sorted(THEIRS.keys() - UNKNOWN)
 RENAMED = {"nowait": "no_wait", "global_": "is_global"}
 FIELDS = {

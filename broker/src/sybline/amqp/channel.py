@@ -156,7 +156,10 @@ class AmqpChannel:
 
     async def _serve(self, method: methods.AmqpMethod) -> None:
         try:
-            if not isinstance(method, methods.BasicQos):  # Celery sends one for each task with a countdown.
+            if isinstance(method, methods.BasicQos):
+                # Celery sends one for each task with a countdown, and waiting for its acks would cost a commit each.
+                await self._publisher.wait_until_stored()
+            else:
                 await self._wait_for_earlier()
             if self._failure is None:
                 reply = await self._handlers[type(method)](method)

@@ -18,7 +18,7 @@ from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.frames import HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
+from sybline.amqp_codec.frames import CHANNEL_FRAMES, HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.api.backpressure import find_publish_blocker
 from sybline.delivery.batcher import Outcome
@@ -29,6 +29,7 @@ from sybline.state_machine.read import Credential
 log = structlog.get_logger(__name__)
 
 CLOSE_S: Final = 2.0  # The timeout of each step of a close that this member begins.
+_LINGER_S: Final = 10.0  # A client has this long to hang up after close-ok.
 _TICK_S_MAX: Final = 2.0
 _CLOSE_IDS: Final = IDS[methods.ConnectionClose]
 _CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
@@ -56,6 +57,7 @@ class AmqpConnection:
         self._ending: asyncio.Task[None] | None = None
         self._failure: methods.ConnectionClose | None = None
         self._has_session = False
+        self._is_lingering = False  # The client has its close-ok, and gets nothing more.
         self._peer_closed = asyncio.Event()  # The client has sent close or close-ok, or has gone.
         self._touched: set[AmqpChannel] = set()  # The channels that had frames in this read.
         self._silent_s = self._idle_s = 0.0
@@ -67,7 +69,7 @@ class AmqpConnection:
         self.client.send(0, handshake.build_start(self._context))
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
-        if self._is_open and (channel := self.channels.get(number)) is not None and kind != HEARTBEAT_FRAME:
+        if self._is_open and (channel := self.channels.get(number)) is not None and kind in CHANNEL_FRAMES:
             self._touched.add(channel)
             channel.on_frame(kind, payload)
         elif self._ending is None:
@@ -78,6 +80,9 @@ class AmqpConnection:
     def route_frame(self, kind: int, number: int, payload: bytes) -> None:
         """Handle any frame. A channel that has closed passes the rest of its backlog here."""
         if kind == HEARTBEAT_FRAME:
+            return
+        if kind not in CHANNEL_FRAMES:
+            self.fail(AmqpError(ReplyCode.FRAME_ERROR, f"unknown frame type {kind}"), NO_METHOD)
             return
         if (channel := self.channels.get(number)) is not None:
             self._touched.add(channel)
@@ -123,7 +128,8 @@ class AmqpConnection:
             self._end(self._close_at_request())
             return
         if self._is_open and isinstance(method, methods.ConnectionUpdateSecret):
-            raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "update-secret is not supported; a connection does not expire")
+            self.client.send(0, methods.ConnectionUpdateSecretOk())  # A connection does not expire, so it needs none.
+            return
         if self._is_open and isinstance(method, methods.ConnectionBlocked | methods.ConnectionUnblocked):
             return  # A client that is itself a broker may report its own alarms.
         if type(method) is not self._expected:
@@ -139,8 +145,8 @@ class AmqpConnection:
         client = self.client
         try:
             if isinstance(method, methods.ConnectionStartOk):
-                self._credential = await handshake.log_in(client, method)
                 client.properties = method.client_properties
+                self._credential = await handshake.log_in(client, method)
                 self._expected = methods.ConnectionTuneOk
                 client.send(0, handshake.TUNE)
                 return
@@ -189,6 +195,9 @@ class AmqpConnection:
     # --- the end ---
     def fail(self, failure: Failure, method_ids: bytes) -> None:
         """Close the connection with an error. Publishes that are committed by then are still confirmed."""
+        if self._is_lingering:
+            self.wire.close()
+            return
         if self._failure is not None or self.ended.done():
             return
         error = self.client.error(failure)
@@ -221,6 +230,9 @@ class AmqpConnection:
         if await self._finish_work(limits.CALL_DEADLINE_S_MAX):
             await self._release(limits.CALL_DEADLINE_S_DEFAULT, is_broken=False)
             self.client.send(0, methods.ConnectionCloseOk())
+            # A client may still be writing frames, and would get a reset instead of the close-ok if the socket closed.
+            self._is_lingering = True
+            await _wait_at_most(self.wire.lost, _LINGER_S)
         await self._hang_up()
 
     async def _close_after_loss(self) -> None:
@@ -239,10 +251,10 @@ class AmqpConnection:
                     await self.publisher.wait_until_stored()
                 await self._wait_until_settled()
         await self._release(CLOSE_S, is_broken=is_broken)
-        self.client.send(0, failure)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CLOSE_S):
-                await self._peer_closed.wait()
+        # AMQP itself answers a failed login by closing the socket. The close is an extension.
+        if failure.reply_code != ReplyCode.ACCESS_REFUSED or self.client.supports("authentication_failure_close"):
+            self.client.send(0, failure)
+            await _wait_at_most(self._peer_closed, CLOSE_S)
         await self._hang_up()
 
     async def _finish_work(self, within_s: float) -> bool:
@@ -285,9 +297,7 @@ class AmqpConnection:
 
     async def _hang_up(self) -> None:
         self.wire.close()
-        with suppress(TimeoutError):  # The client is not reading.
-            async with asyncio.timeout(CLOSE_S):
-                await self.wire.lost.wait()
+        await _wait_at_most(self.wire.lost, CLOSE_S)  # The client may not be reading.
 
     def _on_ended(self, ending: "asyncio.Task[None]") -> None:
         if ending is not self._ending:
@@ -297,3 +307,9 @@ class AmqpConnection:
         self.ended.set_result(None)
         if not ending.cancelled() and (error := ending.exception()) is not None:
             log.error("amqp_connection_failed", exc_info=error)
+
+
+async def _wait_at_most(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()

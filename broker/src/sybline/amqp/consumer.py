@@ -30,7 +30,7 @@ class AmqpConsumer:
         self.encoded_tag = encode_name(tag)
         self.queue_number = queue_number
         self.no_ack = no_ack
-        self.prefetch = prefetch or limits.AMQP_PREFETCH_MAX
+        self.set_prefetch(prefetch)
         self.counts_deliveries = counts_deliveries  # Redeliveries get the header x-delivery-count.
         self.is_cancelled = False  # It gets no more messages, and may still ack those that it has.
         self.is_closed = False  # Its acks have no effect any more.
@@ -42,6 +42,10 @@ class AmqpConsumer:
     @property
     def has_unsent(self) -> bool:
         return bool(self._unsent) or self.consumer.has_lease
+
+    def set_prefetch(self, messages: int) -> None:
+        """Limit its unacked messages from the next `refill` on. With 0, or without acks, the limit is the highest."""
+        self.prefetch = messages if messages and not self.no_ack else limits.AMQP_PREFETCH_MAX
 
     def refill(self) -> None:
         """Grant the credit that the prefetch leaves."""

@@ -1,7 +1,6 @@
 """Assembles and validates the messages that a channel publishes: a method, a content header and body frames."""
 
-from contextlib import suppress
-from math import ceil
+import re
 from typing import Final, Protocol
 
 from msgspec import Struct
@@ -11,6 +10,7 @@ from sybline.amqp.context import Client
 from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.names import check_text, stored_exchange
+from sybline.amqp_codec.arguments import DELAY, delay_ms
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
@@ -22,6 +22,7 @@ from sybline.state_machine.commands import NO_MARKS, Marks
 from sybline.state_machine.replies import Rejected
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
+_EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
 _CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
 
 
@@ -147,9 +148,6 @@ class ContentReader:
 
     def _read_properties(self, properties: bytes) -> None:
         self._last_properties = None
-        if len(properties) > limits.HEADERS_BYTES_MAX:
-            text = f"properties of {len(properties)} bytes exceed the limit of {limits.HEADERS_BYTES_MAX} bytes"
-            raise precondition_failed(text)
         values = split_properties(properties)
         self._marks = NO_MARKS
         if "headers" in values or "priority" in values or "expiration" in values:
@@ -172,7 +170,7 @@ def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
     if headers.get("CC") or headers.get("BCC"):
         raise precondition_failed("the headers CC and BCC are not supported; publish once for each routing key")
     marks = Marks(
-        delay_ms=_read_delay_ms(headers.get("x-delay")),
+        delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
         priority=int.from_bytes(properties.get("priority", b"")),
     )
@@ -180,17 +178,13 @@ def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
 
 
 def _read_ttl_ms(expiration: bytes) -> int:
-    if not expiration.isdigit() or int(expiration) > limits.TTL_MS_MAX:
+    if not _EXPIRATION.fullmatch(expiration) or int(expiration) > limits.TTL_MS_MAX:
         shown = quote(expiration.decode(errors="replace"))
         raise precondition_failed(f"invalid expiration {shown} for message: it must be 0 to {limits.TTL_MS_MAX} ms")
     return max(int(expiration), limits.TTL_MS_MIN)
 
 
-def _read_delay_ms(value: object) -> int:
-    """Accept what RabbitMQ's plugin accepts: any number, also as a string. A negative one means no delay."""
-    if value is None:
-        return 0
-    with suppress(ValueError):
-        if isinstance(value, int | float | str) and float(value) <= limits.DELAY_MS_MAX:
-            return ceil(max(0.0, float(value)))
-    raise precondition_failed(f"invalid header x-delay: it must be a number of up to {limits.DELAY_MS_MAX} ms")
+def _read_delay_ms(headers: FieldTable) -> int:
+    if (delay := delay_ms(headers)) > limits.DELAY_MS_MAX:
+        raise precondition_failed(f"invalid header {DELAY}: it must be at most {limits.DELAY_MS_MAX} ms")
+    return delay

@@ -7,12 +7,13 @@ from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.fields import FieldTable, Timestamp, encode_name, encode_table, split_table
+from sybline.amqp_codec.arguments import DELAY, delay_ms
+from sybline.amqp_codec.fields import FieldTable, Timestamp, decode_table, encode_name, encode_table, split_table
 from sybline.amqp_codec.frames import append_deliveries
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.api.delivery_columns import Columns
-from sybline.api.header_sets import read_properties
+from sybline.api.header_sets import is_amqp_set, read_properties
 from sybline.api.wall_time import ToWall, wall_time
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.queues import deaths
@@ -21,6 +22,7 @@ from sybline.state_machine.queues.deaths import DeadLetterInfo, Route
 _DELIVER: Final = IDS[methods.BasicDeliver]
 _GET_OK: Final = IDS[methods.BasicGetOk]
 _REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
+_DELAY_NAME: Final = encode_name(DELAY)
 _COUNT_MAX: Final = (1 << 32) - 1
 
 
@@ -30,11 +32,11 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     if owner.consumer.is_poller:
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.queue) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
-    sets, frame_bytes_max = list(columns.headers), client.wire.frame_bytes_max
+    sets, frame_bytes_max = list(map(_delivered_properties, columns.headers)), client.wire.frame_bytes_max
     rows = zip(columns.positions, columns.counts, columns.bodies, columns.deliveries, strict=True)
     for row, (first, count, bodies, delivery) in enumerate(rows):
         label, earlier = columns.labels[row], delivery.acquired_count - 1
-        route, properties = (label.exchange, label.routing_key), read_properties(sets[columns.header_numbers[row]])
+        route, properties = (label.exchange, label.routing_key), sets[columns.header_numbers[row]]
         facts = columns.facts.get(delivery.position)
         if facts is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
@@ -49,6 +51,18 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
             for tag in numbers:
                 tags.unacked[tag] = owner, first + tag - numbers.start
     return b"".join(chunks)
+
+
+def _delivered_properties(stored: bytes) -> bytes:
+    """Negate a delay that has passed, as RabbitMQ's plugin does, so that a forwarded copy is not delayed again."""
+    properties = read_properties(stored)
+    if _DELAY_NAME not in stored or not is_amqp_set(stored):
+        return properties
+    values = split_properties(properties)
+    if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
+        return properties
+    entries = split_table(values["headers"]) | {DELAY: encode_table({DELAY: -delay})}
+    return join_properties(values | {"headers": b"".join(entries.values())})
 
 
 @lru_cache(maxsize=1024)

@@ -99,13 +99,14 @@ class QueueMethods:
     def _build_declaration(self, name: str, method: methods.QueueDeclare) -> commands.DeclareQueue:
         check_queue_name(name, field="queue")
         options = self._read_options(name, method).with_defaults(_UNLIMITED).completed()
+        timeout = {arguments.CONSUMER_TIMEOUT: arguments.consumer_timeout_ms(method.arguments)}
         return commands.DeclareQueue(
             self._client.login,
             name,
             routing_key=name,
             dead_letter=False,
             policy=QueuePolicy(**options.policy()),
-            declaration=write_declaration(_compared_values(method)),
+            declaration=write_declaration(_compared_values(method) | timeout),
             **options.to_stored(),
         )
 
@@ -140,7 +141,10 @@ class QueueMethods:
         if method.exclusive != queue.policy.exclusive:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
         if declaration:
-            check_equivalent(subject, _compared_values(method), read_declaration(declaration))
+            received = _compared_values(method)
+            if method.exclusive:  # It ends with its connection either way.
+                del received["durable"]
+            check_equivalent(subject, received, read_declaration(declaration))
         else:  # An administrator has created it, and its other options are like a policy in RabbitMQ.
             overflow = options.overflow if "x-overflow" in method.arguments else None
             options = replace(options, limits_exclude_unacked=None, drop_unroutable_dead_letters=None)

@@ -38,11 +38,15 @@ class ReceivingMethods:
     async def qos(self, method: methods.BasicQos) -> methods.BasicQosOk:
         if method.prefetch_size:
             raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "prefetch_size is not supported; use prefetch_count")
-        # Of any product but RabbitMQ, kombu expects a limit for the channel that also reaches running consumers.
-        if method.is_global or self._client.properties.get("product") == "py-amqp":
+        if method.is_global:
             self._consumers.shared_prefetch.set_limit(method.prefetch_count)
-        else:
-            self._prefetch = method.prefetch_count
+            return methods.BasicQosOk()
+        self._prefetch = method.prefetch_count
+        # Celery raises the prefetch for each task with a countdown, and kombu expects that to reach running consumers.
+        if self._client.properties.get("product") == "py-amqp":
+            for owner in self._consumers.active.values():
+                owner.set_prefetch(method.prefetch_count)
+                owner.refill()
         return methods.BasicQosOk()
 
     # --- consume ---
@@ -53,7 +57,7 @@ class ReceivingMethods:
         if tag in consumers.active:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
         with checking_arguments(self._client.describe("consumer of queue", queue)):
-            arguments.check_supported(method.arguments)
+            arguments.check_consumer(method.arguments)
             timeout_ms = arguments.consumer_timeout_ms(method.arguments)
         is_reply_consumer = queue == limits.DIRECT_REPLY_TO
         if is_reply_consumer:
@@ -90,9 +94,8 @@ class ReceivingMethods:
         declared = read_declaration(machine.queue_declaration(queue))
         # A classic queue of RabbitMQ adds no header. A queue that was not declared over AMQP is like a quorum queue.
         counts = not declared or declared.get(arguments.QUEUE_TYPE) == "quorum" or "x-delivery-limit" in declared
-        prefetch = 0 if no_ack else self._prefetch
         return AmqpConsumer(
-            tag, machine.queue_number(queue), no_ack=no_ack, prefetch=prefetch, counts_deliveries=counts
+            tag, machine.queue_number(queue), no_ack=no_ack, prefetch=self._prefetch, counts_deliveries=counts
         )
 
     def _shorten_timeout(self, queue: str, own_ms: int | None) -> None:

@@ -5,6 +5,7 @@ known one that changes delivery is either translated or rejected.
 """
 
 from collections.abc import Mapping
+from math import ceil, isfinite
 from typing import Any, Final, TypeVar
 
 from sybline import limits
@@ -13,11 +14,11 @@ from sybline.queue_options import QueueOptions
 
 _T = TypeVar("_T", str, bool)
 CONSUMER_TIMEOUT: Final = "x-consumer-timeout"
+DELAY: Final = "x-delay"  # A header of messages.
 QUEUE_TYPE: Final = "x-queue-type"
 # The arguments that a redeclaration must repeat.
 COMPARED_ARGUMENTS: Final = (
     QUEUE_TYPE,
-    CONSUMER_TIMEOUT,
     "x-message-ttl",
     "x-expires",
     "x-max-length",
@@ -32,9 +33,12 @@ COMPARED_ARGUMENTS: Final = (
 )
 _OVERFLOWS: Final = {"drop-head": "drop_oldest", "reject-publish": "skip"}
 _NO_STREAMS: Final = "streams are not supported; bind one queue for each reader to a fanout exchange"
-_UNSUPPORTED: Final = {
+# What would change delivery and has no equivalent. Elsewhere, the same names mean nothing to RabbitMQ either.
+_UNSUPPORTED_OF_CONSUMERS: Final = {
     "x-stream-offset": _NO_STREAMS,
     "x-priority": "consumer priorities are not supported; use x-single-active-consumer for a standby consumer",
+}
+_UNSUPPORTED_OF_DECLARATIONS: Final = {
     "x-message-deduplication": "deduplication by header is not supported; deduplicate in the consumer",
     "x-delayed-retry-type": "it is not supported; set the queue's retry_delay_ms with `sybline queues`",
 }
@@ -64,15 +68,31 @@ def _read(arguments: Mapping[str, object], name: str, kind: type[_T]) -> _T | No
     raise _invalid(name, f"it must be a {'string' if kind is str else 'boolean'}, not {value!r}")
 
 
-def check_supported(arguments: Mapping[str, object]) -> None:
-    """Reject the arguments of queues, exchanges and consumers that would change delivery, and have no equivalent.
+def _check_supported(arguments: Mapping[str, object], unsupported: Mapping[str, str]) -> None:
+    for name, advice in unsupported.items():
+        if arguments.get(name) not in (None, 0, "disabled"):
+            raise _invalid(name, advice)
+
+
+def check_consumer(arguments: Mapping[str, object]) -> None:
+    """Reject the arguments of a consumer that are not supported.
 
     Raises:
         ValueError: one is set. The text says what to do instead.
     """
-    for name, advice in _UNSUPPORTED.items():
-        if arguments.get(name) not in (None, 0, "disabled"):
-            raise _invalid(name, advice)
+    _check_supported(arguments, _UNSUPPORTED_OF_CONSUMERS)
+
+
+def delay_ms(headers: Mapping[str, object]) -> int:
+    """Return the delay of a message. As in RabbitMQ's plugin, it is a positive number, also as a string, or else 0."""
+    value = headers.get(DELAY)
+    if isinstance(value, bool) or not isinstance(value, int | float | str):
+        return 0
+    try:
+        number = float(value)
+    except ValueError:
+        return 0
+    return max(0, ceil(number)) if isfinite(number) else 0
 
 
 def consumer_timeout_ms(arguments: Mapping[str, object]) -> int | None:
@@ -86,7 +106,7 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
     Raises:
         ValueError: an argument is invalid or not supported. The text names it.
     """
-    check_supported(arguments)
+    _check_supported(arguments, _UNSUPPORTED_OF_DECLARATIONS)
     consumer_timeout_ms(arguments)
     queue_type = _read(arguments, QUEUE_TYPE, str)
     if queue_type not in (None, "classic", "quorum"):
@@ -149,7 +169,7 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
     Raises:
         ValueError: the type is unknown or not supported.
     """
-    check_supported(arguments)
+    _check_supported(arguments, _UNSUPPORTED_OF_DECLARATIONS)
     if type_name == "x-delayed-message":
         type_name = _read(arguments, "x-delayed-type", str) or ""
         if not type_name:
@@ -165,6 +185,6 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
 def alternate_exchange(arguments: Mapping[str, object]) -> str:
     """Return the alternate exchange in the arguments of an exchange, or "" if there is none."""
     name = _read(arguments, "alternate-exchange", str)
-    if name in ("", ROUTING_KEYS_ALIAS, BY_QUEUE_NAME):
+    if name in (ROUTING_KEYS_ALIAS, BY_QUEUE_NAME):
         raise _invalid("alternate-exchange", "a default exchange cannot be an alternate; name another exchange")
     return name or ""

@@ -5,6 +5,7 @@ from typing import Final
 
 PROTOCOL_HEADER: Final = b"AMQP\0\0\x09\x01"
 METHOD_FRAME, HEADER_FRAME, BODY_FRAME, HEARTBEAT_FRAME = 1, 2, 3, 8
+CHANNEL_FRAMES: Final = frozenset((METHOD_FRAME, HEADER_FRAME, BODY_FRAME))
 FRAME_HEAD: Final = struct.Struct(">BHI")  # The type, the channel and the size of the payload.
 FRAME_END: Final = 0xCE
 FRAME_OVERHEAD_BYTES: Final = FRAME_HEAD.size + 1

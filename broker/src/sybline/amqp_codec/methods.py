@@ -82,6 +82,10 @@ class ConnectionUpdateSecret(AmqpMethod, tag=10_070):
     reason: str
 
 
+class ConnectionUpdateSecretOk(AmqpMethod, tag=10_071):
+    pass
+
+
 # --- channel ---
 class ChannelOpen(AmqpMethod, tag=20_010):
     reserved: str

@@ -36,14 +36,19 @@ def amqp_header_set(properties: bytes) -> bytes:
     return b"" if properties == NO_PROPERTIES else _AMQP_MARK + properties
 
 
+def is_amqp_set(stored: bytes) -> bool:
+    """Return whether a set was published over AMQP."""
+    return stored[:1] == _AMQP_MARK
+
+
 def delivered_bytes_max(stored: bytes) -> int:
     """Return an upper bound for the encoded size of `read_header_set`."""
-    return len(stored) * _GROWTH_MAX if stored[:1] == _AMQP_MARK else len(stored)
+    return len(stored) * _GROWTH_MAX if is_amqp_set(stored) else len(stored)
 
 
 def read_header_set(stored: bytes) -> pb.Headers:
     """Return a set as headers. AMQP values that are neither text nor bytes become JSON."""
-    if stored[:1] != _AMQP_MARK:
+    if not is_amqp_set(stored):
         return pb.Headers.FromString(stored)
     properties = split_properties(stored[1:])
     values = decode_table(properties.get("headers", b""))
@@ -81,7 +86,7 @@ def _to_json(value: Any) -> Any:
 
 def read_properties(stored: bytes) -> bytes:
     """Return a set as AMQP properties."""
-    if stored[:1] == _AMQP_MARK:
+    if is_amqp_set(stored):
         return stored[1:]
     if not stored:
         return NO_PROPERTIES

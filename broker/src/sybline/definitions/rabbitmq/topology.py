@@ -9,7 +9,6 @@ from typing import Any, Final
 from sybline import limits
 from sybline.amqp_codec.arguments import (
     COMPARED_ARGUMENTS,
-    CONSUMER_TIMEOUT,
     QUEUE_TYPE,
     alternate_exchange,
     exchange_kind,
@@ -34,7 +33,7 @@ from sybline.state_machine.queues import topics
 
 _NO_LIMITS: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
 _QUORUM_DELIVERY_LIMIT: Final = 20  # the default from RabbitMQ 4.0 on
-_QUEUE_ARGUMENTS: Final = frozenset(COMPARED_ARGUMENTS) - {CONSUMER_TIMEOUT}  # those that become options
+_QUEUE_ARGUMENTS: Final = frozenset(COMPARED_ARGUMENTS)  # those that become options
 _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when you no longer need it"
 
 

@@ -1,0 +1,104 @@
+"""What clients and frameworks rely on because RabbitMQ does it, although AMQP does not prescribe it."""
+
+import pytest
+
+from sybline import limits
+from sybline.amqp import connection
+from tests.amqp_suites.differential import frames
+from tests.broker.amqp.steps import counts, ending, fill, pass_time, settle, take, until, with_queue
+from tests.support.amqp import CLOSE_FIELDS, END, Amqp
+
+
+async def test_frames_after_a_close_are_discarded_until_the_client_hangs_up(member: Amqp) -> None:
+    channel = await with_queue(member)
+    wire = member.connection_of(channel.client).wire
+    await channel.client.control.call("connection.close", **CLOSE_FIELDS)
+    wire.has_read = False
+    channel.publish("q", b"late")
+    await until(lambda: wire.has_read or not wire.is_open)
+    assert (wire.is_open, counts(member)) == (True, (0, 0))
+
+
+async def test_a_client_that_stays_after_its_close_is_disconnected(
+    member: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connection, "_LINGER_S", 0.01)
+    client = await member.connect()
+    await client.control.call("connection.close", **CLOSE_FIELDS)
+    assert (await client.wait_for_end()).name == END
+
+
+async def test_a_stopping_member_sends_nothing_after_a_close_ok(member: Amqp) -> None:
+    client = await member.connect()
+    await client.control.call("connection.close", **CLOSE_FIELDS)
+    await member.server.drain(1)
+    assert (await client.wait_for_end()).name == END
+
+
+async def test_a_failed_login_gets_a_close_only_if_the_client_asked_for_one(member: Amqp) -> None:
+    assert ending(await (await member.dial()).log_in(password="wrong")) == ("connection", 403)
+    assert (await (await member.dial()).log_in(password="wrong", properties={"capabilities": {}})).name == END
+
+
+@pytest.mark.parametrize("number", [0, 1, 2])
+async def test_an_unknown_frame_type_is_a_frame_error(member: Amqp, number: int) -> None:
+    client = (await member.channel()).client
+    client.write(frames.frame(7, number, b"hi"))
+    assert ending(await client.wait_for_end()) == ("connection", 501)
+
+
+async def test_a_secret_can_be_updated(member: Amqp) -> None:
+    channel = await member.channel()
+    await channel.client.control.call("connection.updatesecret", new_secret="next", reason="rotation")
+    await settle(channel)
+
+
+async def test_qos_does_not_overtake_a_rejected_publish(member: Amqp) -> None:
+    channel = await member.channel()
+    await channel.call("exchange.declare", exchange="hidden", internal=True)
+    channel.publish("", exchange="hidden")
+    assert ending(await channel.ask("basic.qos")) == ("channel", 403)
+
+
+async def test_the_prefetch_of_py_amqp_counts_for_each_consumer(member: Amqp) -> None:
+    channel = await member.channel(properties={"product": "py-amqp"})
+    await channel.call("basic.qos", prefetch_count=2)
+    for queue in ("requests", "replies"):
+        await fill(channel, queue, b"1", b"2", b"3")
+        await channel.call("basic.consume", queue=queue)
+        await take(channel, 2)
+    await settle(channel)
+    assert counts(member, "requests") == counts(member, "replies") == (1, 2)
+
+
+async def test_properties_may_fill_a_frame(member: Amqp) -> None:
+    channel, headers = await with_queue(member), {"trace": "x" * (limits.AMQP_FRAME_BYTES_MAX - 100)}
+    channel.publish("q", b"1", headers=headers)
+    assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
+
+
+async def test_a_forwarded_message_is_not_delayed_again(member: Amqp) -> None:
+    channel = await with_queue(member)
+    channel.publish("q", b"1", headers={"x-delay": 4_000, "own": "kept"})
+    await settle(channel)
+    assert counts(member) == (0, 0)
+    await pass_time(member, 5)
+    headers = (await channel.call("basic.get", queue="q", no_ack=True)).properties["headers"]
+    assert headers == {"x-delay": -4_000, "own": "kept"}
+    channel.publish("q", b"1", headers=headers)
+    assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
+
+
+async def test_a_delay_that_is_no_number_is_an_ordinary_header(member: Amqp) -> None:
+    channel = await with_queue(member)
+    channel.publish("q", b"1", headers={"x-delay": "PT5S"}, expiration="+60000")
+    assert (await channel.call("basic.get", queue="q")).properties["headers"] == {"x-delay": "PT5S"}
+
+
+async def test_a_redeclaration_may_differ_in_what_changes_nothing(member: Amqp) -> None:
+    channel = await with_queue(member, arguments={"x-consumer-timeout": 60_000})
+    for arguments in ({"x-consumer-timeout": 120_000}, {}, {"x-priority": 5}):
+        await channel.call("queue.declare", queue="q", arguments=arguments)
+    for durable in (True, False):
+        await channel.call("queue.declare", queue="own", exclusive=True, durable=durable)
+    assert ending(await channel.ask("queue.declare", queue="q", durable=True)) == ("channel", 406)
