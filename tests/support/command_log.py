@@ -250,6 +250,8 @@ class CommandLog:
         rng, commands = self._rng, []
         if rng.random() < 0.15:
             renew = RenewAll(PROCESS, rng.choice((b"", b"1")), b"9", LEASE_MS)
+            if self._machine.version >= 4 and rng.random() < 0.5:
+                renew = replace(renew, end_key=rng.randint(1, len(self.log)) * limits.BATCH_MESSAGES_MAX)
             return rng.choice((renew, renew, AnnounceConsumers(PROCESS, rng.choice(QUEUES), 2)))
         for _ in range(rng.randint(2, 6)):
             login, queue = self._caller(), rng.choice("ab")
@@ -375,12 +377,13 @@ class CommandLog:
             return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)), *traits)
         destination = rng.choice((*QUEUES, other))
         binding = name, rng.choice((*KEYS, "#", "*")), destination, destination == other
+        arguments = rng.choice((None, b"", b"a", b"b")) if self._machine.version >= 4 else None
         published = self._publish()
         assert isinstance(published, Enqueue)
         commands: tuple[AnyCommand, ...] = (
-            AddBinding(caller, *binding),
+            AddBinding(caller, *binding, arguments or b""),
             replace(self._number(published), exchanges=(name,) * len(published.routing_keys)),
-            RemoveBinding(caller, *binding),
+            RemoveBinding(caller, *binding, arguments),
             ConfigureExchange(caller, name, rng.choice(("", other))),
             DeleteExchange(caller, name),
         )

@@ -323,15 +323,36 @@ async def test_the_consumer_timeout_closes_the_channel_and_counts_an_attempt(mem
     assert "timed out after 60 s" in close["reply_text"]
 
 
-async def test_a_lease_lasts_until_the_default_ack_timeout(member: Amqp) -> None:
+async def test_a_lease_lasts_until_the_ack_timeout_of_the_member(member: Amqp) -> None:
+    member.context.ack_timeout_s = 3_700
     channel = await consuming(member, b"1", b"2")
     await until(lambda: _has_seen_delivery(member))
-    await pass_time(member, 59 * 60 - 1)
+    await pass_time(member, 3_699)
     channel.send("basic.ack", delivery_tag=1)
     await settle(channel)
     assert counts(member) == (0, 1)
     await pass_time(member, 2)
     assert (ending(await channel.receive()), counts(member)) == (("channel", 406), (1, 0))
+
+
+async def test_each_consumer_has_its_own_timeout_which_may_exceed_that_of_the_member(member: Amqp) -> None:
+    member.context.ack_timeout_s = 30
+    channel = await with_queue(member, b"1", arguments={"x-consumer-timeout": 2 * 3_600_000})
+    await channel.call("basic.consume", queue="q")
+    await take(channel, 1)
+    await until(lambda: _has_seen_delivery(member))
+    await channel.call("queue.declare", queue="other")
+    await channel.call("basic.consume", queue="other", arguments={"x-consumer-timeout": 60_000})
+    await pass_time(member, 100)
+    channel.publish("other", b"2")
+    await take(channel, 1)
+    consumers = member.connection_of(channel.client).channels[channel.number].consumers
+    consumers.check_timeout(member.api.clock.monotonic_s())
+    await pass_time(member, 59)
+    consumers.check_timeout(member.api.clock.monotonic_s())
+    await settle(channel)
+    await pass_time(member, 2)
+    assert "timed out after 60 s" in (await channel.receive())["reply_text"]
 
 
 def _has_seen_delivery(member: Amqp) -> bool:

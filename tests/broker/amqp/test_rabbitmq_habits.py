@@ -102,3 +102,25 @@ async def test_a_redeclaration_may_differ_in_what_changes_nothing(member: Amqp) 
     for durable in (True, False):
         await channel.call("queue.declare", queue="own", exclusive=True, durable=durable)
     assert ending(await channel.ask("queue.declare", queue="q", durable=True)) == ("channel", 406)
+
+
+async def test_an_unbind_removes_only_the_binding_with_its_arguments(member: Amqp) -> None:
+    channel, binding = await with_queue(member), {"queue": "q", "exchange": "amq.direct", "routing_key": "k"}
+    made = [{}, {"module": "audit"}, {"module": "billing", "since": 3}]
+    for arguments in made:
+        await channel.call("queue.bind", **binding, arguments=arguments)
+    for arguments in ({"module": "other"}, *made):
+        channel.publish("k", b"1", exchange="amq.direct")
+        await channel.call("queue.unbind", **binding, arguments=arguments)
+    channel.publish("k", b"unroutable", exchange="amq.direct")
+    await settle(channel)
+    assert counts(member) == (4, 0)
+
+
+async def test_a_user_who_may_not_bind_repeats_a_binding_with_any_arguments(member: Amqp) -> None:
+    binding = {"queue": "q", "exchange": "amq.direct", "routing_key": "k"}
+    await (await with_queue(member)).call("queue.bind", **binding)
+    await member.api.add_user("worker", "CONSUMER")
+    channel = await member.channel("worker")
+    await channel.call("queue.bind", **binding, arguments={"module": "audit"})
+    assert ending(await channel.ask("queue.bind", **binding | {"routing_key": "new"})) == ("channel", 403)

@@ -156,6 +156,7 @@ VALUES = {  # as written: as shown again
     "amqp.enabled": ("on", "true"),
     "amqp.virtual_host": ("shop/eu", "shop/eu"),
     "amqp.max_connections": ("50", "50"),
+    "amqp.consumer_timeout_s": ("7200", "7200"),
     "listen.amqp_port": ("6672", "6672"),
     "grpc.reflection": ("no", "false"),
     "grpc.connection_age_s": ("60", "60"),

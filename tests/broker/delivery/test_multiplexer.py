@@ -246,12 +246,6 @@ async def test_waiting_consumers_write_nothing_and_working_ones_one_entry_for_al
     assert scene.log.machine.queue("q").leased == 100
 
 
-def test_a_renewal_of_many_ranges_is_divided(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(consumers, "RENEWED_RANGES_MAX", 10)
-    held = [(b"a", 4), (b"b", 6), (b"c", 30), (b"d", 1), (b"e", 1)]
-    assert list(consumers._cut(held)) == [(b"a", b"b"), (b"c", b"c"), (b"d", b"e")]
-
-
 @pytest.mark.usefixtures("quick_timers")
 async def test_messages_are_requeued_although_the_close_of_their_consumer_failed() -> None:
     scene = Scene()

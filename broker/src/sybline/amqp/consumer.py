@@ -24,14 +24,18 @@ class AmqpConsumer:
     """A consumer that basic.consume has started, or the poller behind basic.get on one queue."""
 
     consumer: Consumer  # It exists once `Consumers` has opened it.
+    settling: "dict[AmqpConsumer, None]"  # Its channel's consumers whose acks may not be committed yet.
 
-    def __init__(self, tag: str, queue_number: int, *, no_ack: bool, prefetch: int, counts_deliveries: bool) -> None:
+    def __init__(
+        self, tag: str, queue_number: int, *, no_ack: bool, prefetch: int, counts_deliveries: bool, ack_timeout_s: float
+    ) -> None:
         self.tag = tag
         self.encoded_tag = encode_name(tag)
         self.queue_number = queue_number
         self.no_ack = no_ack
         self.set_prefetch(prefetch)
         self.counts_deliveries = counts_deliveries  # Redeliveries get the header x-delivery-count.
+        self.ack_timeout_s = ack_timeout_s
         self.is_cancelled = False  # It gets no more messages, and may still ack those that it has.
         self.is_closed = False  # Its acks have no effect any more.
         self.has_failed = False  # Its failure is closing the channel, so nothing waits for its acks.
@@ -100,6 +104,7 @@ class AmqpConsumer:
         verdicts = {name: [PositionRange(first, end - first) for first, end in each] for name, each in noted.items()}
         acked: Sequence[PositionRange] = verdicts.pop("ack", ())
         self.settlements += 1
+        self.settling[self] = None
         self.consumer.settle(self.settlements, acked, [self._build_command(*each) for each in verdicts.items()])
 
     def _build_command(self, verdict: Verdict, ranges: list[PositionRange]) -> Nack | Discard:

@@ -1,6 +1,7 @@
 """The consumers of one channel: their prefetch, their deliveries and acks, and their end."""
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -20,9 +21,8 @@ from sybline.delivery.multiplexer import resolve
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 
-# A minute less than the longest life of a lease (L-5). So no lease ends behind an open tag, unless its message has
-# waited longer than that for a client that does not read.
-_ACK_TIMEOUT_S: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
+# Before state version 4, the ack timeout must end a minute before the longest life of a lease (L-5).
+_ACK_TIMEOUT_S_BEFORE_V4: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
 _LOST_QUEUE: Final = (Reason.QUEUE_NOT_FOUND, Reason.QUEUE_LOCKED)
 
 
@@ -39,19 +39,21 @@ class ChannelConsumers:
         self.tags = DeliveryTags()
         self.active: dict[str, AmqpConsumer] = {}  # By consumer tag.
         self.pollers: dict[str, AmqpConsumer] = {}  # By queue.
-        self.ack_timeout_s = _ACK_TIMEOUT_S
+        self._shortest_timeout_s = math.inf  # Of the consumers that it has had.
         self.has_timed_out = False
         self.shared_prefetch = SharedCredit()  # Of all consumers that ack.
         # Every consumer that is not closed, cancelled ones too, with the callback for the deletion of its queue.
         self._open: dict[AmqpConsumer, Callable[[], None]] = {}
         self._unsettled: dict[AmqpConsumer, None] = {}  # Those with verdicts that are not passed on.
+        self._settling: dict[AmqpConsumer, None] = {}  # Those that have passed some on since they were last settled.
         self._changed: asyncio.Future[None] | None = None
         self.is_stopped = False
 
     # --- start ---
     def add(self, owner: AmqpConsumer) -> None:
         """Take over a consumer that was just opened. It gets no message before `refill`."""
-        consumer = owner.consumer
+        consumer, owner.settling = owner.consumer, self._settling
+        self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
         self._open[owner] = watcher = partial(self._review, owner)
         self._context.queue_watchers.setdefault((consumer.queue, owner.queue_number), set()).add(watcher)
         if self._client.machine().queue_number(consumer.queue) != owner.queue_number:  # It was deleted meanwhile.
@@ -155,7 +157,9 @@ class ChannelConsumers:
     async def wait_until_settled(self) -> None:
         """Return once the acks and nacks so far are committed. If that fails, the channel has failed by then."""
         self.flush()
-        due = [(each, each.settlements) for each in self._open if not each.consumer.is_settled]
+        for owner in [each for each in self._settling if each.consumer.is_settled]:
+            del self._settling[owner]
+        due = [(each, each.settlements) for each in self._settling]
         for owner, tag in due:
             self._context.gate.multiplexer.end_linger()
             while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.has_failed):
@@ -173,10 +177,13 @@ class ChannelConsumers:
 
     def check_timeout(self, now_s: float) -> None:
         """Close the channel if a message is unacked for too long. Call this periodically."""
-        if self.tags.oldest_age_s(now_s) > self.ack_timeout_s:
-            self.has_timed_out = True
-            text = f"delivery acknowledgement on channel {self._channel} timed out after {self.ack_timeout_s:g} s"
-            self._fail(precondition_failed(f"{text}; ack long work earlier"))
+        most_s = math.inf if self._context.has_endless_leases else _ACK_TIMEOUT_S_BEFORE_V4
+        for owner, age_s in self.tags.older_than(min(self._shortest_timeout_s, most_s), now_s):
+            if age_s > (timeout_s := min(owner.ack_timeout_s, most_s)):
+                self.has_timed_out = True
+                text = f"delivery acknowledgement on channel {self._channel} timed out after {timeout_s:g} s"
+                self._fail(precondition_failed(f"{text}; raise x-consumer-timeout or amqp.consumer_timeout_s"))
+                return
 
     # --- the end ---
     def _review(self, owner: AmqpConsumer) -> None:
@@ -247,6 +254,7 @@ class ChannelConsumers:
             del watchers[key]
         owner.settle()
         owner.is_closed = True
+        self._settling.pop(owner, None)
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
         self._notify()

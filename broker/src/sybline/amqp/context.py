@@ -1,6 +1,7 @@
 """What all connections of a listener share, and what the parts of one connection share."""
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, cast
@@ -26,17 +27,31 @@ log = structlog.get_logger(__name__)
 class AmqpContext:
     """The member's components, and the counters of the listener."""
 
-    def __init__(self, api: ApiServer, *, version: str, virtual_host: str, needs_certificate: bool) -> None:
+    def __init__(
+        self,
+        api: ApiServer,
+        *,
+        version: str,
+        virtual_host: str,
+        needs_certificate: bool,
+        ack_timeout_s: float = limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
+    ) -> None:
         self.parts, self.gate, self.bodies, self.directory = api.parts, api.gate, api.bodies, api.directory
         self.machine = api.parts.machine
         self.version = version
         self.virtual_host = virtual_host
         self.needs_certificate = needs_certificate
+        self.ack_timeout_s = ack_timeout_s or math.inf
         self.is_cut_off = False  # This member has had no leader for AMQP_LEADERLESS_S_MAX.
         self.errors = Counter[int]()  # Closed channels and connections, by reply code.
         self.unroutable = 0
         # Callbacks of consumers for the deletion of their queue, by its name and number.
         self.queue_watchers: dict[tuple[str, int], set[Callable[[], None]]] = {}
+
+    @property
+    def has_endless_leases(self) -> bool:
+        """Return whether the cluster renews a lease for as long as its connection lives (L-5)."""
+        return self.machine().version >= 4
 
 
 class _PeerContext:

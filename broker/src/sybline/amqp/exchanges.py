@@ -2,11 +2,11 @@
 
 from typing import Final
 
+from sybline.amqp.bindings import add_binding, remove_binding
 from sybline.amqp.context import Client
 from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text
-from sybline.amqp.queues import remove_binding
 from sybline.amqp_codec import arguments, methods
 from sybline.api.admin.visibility import uses_messages
 from sybline.api.validation import check_binding_key, check_exchange_name
@@ -136,12 +136,11 @@ async def bind_exchange(client: Client, method: methods.ExchangeBind) -> methods
     binding = _read_binding(method)
     await client.catch_up()
     _check_visible(client, binding.destination)
-    if not client.machine().has_binding(binding):
-        await client.execute(commands.AddBinding(client.login, *binding))
+    await add_binding(client, binding, method.arguments)
     return methods.ExchangeBindOk()
 
 
 async def unbind_exchange(client: Client, method: methods.ExchangeUnbind) -> methods.ExchangeUnbindOk:
     """Remove a binding between two exchanges, if it exists."""
-    await remove_binding(client, commands.RemoveBinding(client.login, *_read_binding(method)))
+    await remove_binding(client, _read_binding(method), method.arguments)
     return methods.ExchangeUnbindOk()

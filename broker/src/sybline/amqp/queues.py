@@ -7,9 +7,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sybline import limits
+from sybline.amqp.bindings import add_binding, propose_removal, remove_binding
 from sybline.amqp.context import Client
 from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.amqp.locks import outwait_owner
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
 from sybline.api.admin.visibility import sees_queue, uses_messages
@@ -28,7 +30,6 @@ from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 # As in RabbitMQ, only the alarms for disk and memory limit a queue that is declared without limits.
 _UNLIMITED: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
 _REPLY_PREFIXES: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
-_MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
 class QueueMethods:
@@ -72,6 +73,9 @@ class QueueMethods:
             self._check_visible(name, queue)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
+            if queue is not None and queue.policy.exclusive:
+                await outwait_owner(self._client, name)
+                queue = self._machine().queue(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
                 return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready, consumers)
@@ -99,14 +103,17 @@ class QueueMethods:
     def _build_declaration(self, name: str, method: methods.QueueDeclare) -> commands.DeclareQueue:
         check_queue_name(name, field="queue")
         options = self._read_options(name, method).with_defaults(_UNLIMITED).completed()
-        timeout = {arguments.CONSUMER_TIMEOUT: arguments.consumer_timeout_ms(method.arguments)}
+        timeout_ms = arguments.consumer_timeout_ms(method.arguments)
+        # A member of release 0.3.0 could not serve the consumers of such a queue.
+        if (timeout_ms or 0) > limits.LEASE_RENEWAL_MS_MAX and not self._client.context.has_endless_leases:
+            raise precondition_failed(f"{arguments.CONSUMER_TIMEOUT} above one hour needs all members to be upgraded")
         return commands.DeclareQueue(
             self._client.login,
             name,
             routing_key=name,
             dead_letter=False,
             policy=QueuePolicy(**options.policy()),
-            declaration=write_declaration(_compared_values(method) | timeout),
+            declaration=write_declaration(_compared_values(method) | {arguments.CONSUMER_TIMEOUT: timeout_ms}),
             **options.to_stored(),
         )
 
@@ -171,20 +178,19 @@ class QueueMethods:
         self._check_visible(name, queue)
         client.check_not_foreign(name)
         if exchange != ROUTING_KEYS_ALIAS:
-            if not self._machine().has_binding(binding):
-                await client.execute(commands.AddBinding(client.login, exchange, key, name))
+            await add_binding(client, binding, method.arguments)
         elif queue is None or key not in queue.keys:
             await client.execute(commands.Bind(client.login, name, key))
         return methods.QueueBindOk()
 
     async def unbind(self, method: methods.QueueUnbind) -> methods.QueueUnbindOk:
-        client = self._client
-        exchange, key, name, _ = self._read_binding(method)
+        client, binding = self._client, self._read_binding(method)
+        exchange, key, name, _ = binding
         await self._check_own(Action.DELETE_ROUTING_KEY, name)
         if exchange == ROUTING_KEYS_ALIAS:
-            await remove_binding(client, commands.Unbind(client.login, name, key))
+            await propose_removal(client, commands.Unbind(client.login, name, key))
         else:
-            await remove_binding(client, commands.RemoveBinding(client.login, exchange, key, name))
+            await remove_binding(client, binding, method.arguments)
         return methods.QueueUnbindOk()
 
     # --- purge and delete ---
@@ -210,13 +216,6 @@ class QueueMethods:
         if ready is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))
         return methods.QueueDeleteOk(ready or 0)
-
-
-async def remove_binding(client: Client, command: commands.Unbind | commands.RemoveBinding) -> None:
-    """Remove a binding. As in RabbitMQ, it is no error if one of its ends is gone."""
-    reply = await client.propose(command)
-    if isinstance(reply, Rejected) and reply.reason not in _MISSING:
-        raise client.error(reply)
 
 
 def _compared_values(method: methods.QueueDeclare) -> dict[str, Any]:

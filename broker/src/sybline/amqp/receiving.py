@@ -10,6 +10,7 @@ from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client
 from sybline.amqp.declarations import read_declaration
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.amqp.locks import outwait_consumers
 from sybline.amqp.names import random_name
 from sybline.amqp.queues import QueueMethods
 from sybline.amqp_codec import arguments, methods
@@ -62,26 +63,27 @@ class ReceivingMethods:
         is_reply_consumer = queue == limits.DIRECT_REPLY_TO
         if is_reply_consumer:
             queue = await self._declare_reply_queue(method)
-        elif method.exclusive and await self._context.directory.count_streams(self._client.new_call(), queue):
-            self._check_access(queue)
-            raise self._in_exclusive_use(queue)
-        owner = await self._open(queue, tag, method)
+        owner = await self._open(queue, tag, method, timeout_ms)
         consumers.add(owner)
-        self._shorten_timeout(queue, timeout_ms)
         if is_reply_consumer:
             self._content.reply_queue = queue
         if not method.no_wait:
             self._client.send(self._channel, methods.BasicConsumeOk(tag))
         owner.refill()
 
-    async def _open(self, queue: str, tag: str, method: methods.BasicConsume) -> AmqpConsumer:
+    async def _open(self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None) -> AmqpConsumer:
         client = self._client
         if self._context.gate.multiplexer.scheduler.consumers >= limits.AMQP_CONSUMERS_MAX:
             text = f"this member has its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
         await client.catch_up()
         self._check_access(queue)
-        owner = self._new_consumer(queue, tag, no_ack=method.no_ack)
+        await outwait_consumers(client, queue, is_exclusive=method.exclusive)
+        is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), queue)
+        self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
+        if is_in_use:
+            raise self._in_exclusive_use(queue)
+        owner = self._new_consumer(queue, tag, no_ack=method.no_ack, timeout_ms=timeout_ms)
         on_change = partial(self._consumers.on_change, owner)
         opened = await self._context.gate.consumers.open(client.login, queue, on_change, is_sole=method.exclusive)
         if isinstance(opened, Rejected):
@@ -89,20 +91,20 @@ class ReceivingMethods:
         owner.consumer = opened
         return owner
 
-    def _new_consumer(self, queue: str, tag: str, *, no_ack: bool) -> AmqpConsumer:
+    def _new_consumer(self, queue: str, tag: str, *, no_ack: bool, timeout_ms: int | None = None) -> AmqpConsumer:
         machine = self._client.machine()
         declared = read_declaration(machine.queue_declaration(queue))
         # A classic queue of RabbitMQ adds no header. A queue that was not declared over AMQP is like a quorum queue.
         counts = not declared or declared.get(arguments.QUEUE_TYPE) == "quorum" or "x-delivery-limit" in declared
+        timeout_ms = timeout_ms or arguments.consumer_timeout_ms(declared)
         return AmqpConsumer(
-            tag, machine.queue_number(queue), no_ack=no_ack, prefetch=self._prefetch, counts_deliveries=counts
+            tag,
+            machine.queue_number(queue),
+            no_ack=no_ack,
+            prefetch=self._prefetch,
+            counts_deliveries=counts,
+            ack_timeout_s=timeout_ms / 1000 if timeout_ms else self._context.ack_timeout_s,
         )
-
-    def _shorten_timeout(self, queue: str, own_ms: int | None) -> None:
-        machine = self._client.machine()
-        declared = read_declaration(machine.queue_declaration(queue)) if machine.queue_number(queue) else {}
-        if timeout_ms := own_ms or arguments.consumer_timeout_ms(declared):
-            self._consumers.ack_timeout_s = min(self._consumers.ack_timeout_s, timeout_ms / 1000)
 
     def _check_access(self, queue: str) -> None:
         """Check in the local state that the client may consume from an existing queue."""
@@ -165,6 +167,5 @@ class ReceivingMethods:
             on_change = partial(consumers.on_change, owner)
             owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change)
             consumers.add(owner)
-            self._shorten_timeout(queue, None)
         self._context.directory.polled(self._client.new_call(), queue, 1)
         return owner

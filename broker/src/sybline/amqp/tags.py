@@ -1,6 +1,7 @@
 """The delivery tags of a channel that the client has not acked yet, and how long it has had them."""
 
-from collections import deque
+from bisect import bisect_left
+from collections.abc import Iterator
 from typing import TypeAlias
 
 from sybline.amqp.consumer import AmqpConsumer
@@ -16,7 +17,7 @@ class DeliveryTags:
         self.last = 0
         self.unacked: dict[int, Unsettled] = {}
         self._floor = 0  # No tag up to this one is unacked.
-        self._ticks: deque[tuple[int, float]] = deque()  # The last tag at each check, with the time of that check.
+        self._ticks: list[tuple[int, float]] = []  # The last tag at each check, with the time of that check.
 
     def take(self, tag: int, *, multiple: bool) -> list[tuple[int, Unsettled]]:
         """Remove and return one message, or with `multiple` all up to it. The tag 0 then means all."""
@@ -36,15 +37,18 @@ class DeliveryTags:
         self.unacked = dict(sorted([*self.unacked.items(), *taken]))
         self._floor = 0
 
-    def oldest_age_s(self, now_s: float) -> float:
-        """Return how long the oldest message has been unacked, to the interval at which this is called."""
+    def older_than(self, least_s: float, now_s: float) -> Iterator[tuple[AmqpConsumer, float]]:
+        """Yield the consumer and the age of each message that is unacked for longer. Call this periodically.
+
+        Ages are exact to the interval of the calls.
+        """
         ticks = self._ticks
-        if not self.unacked:
-            ticks.clear()
-            return 0.0
-        if not ticks or ticks[-1][0] < self.last:
+        if self.unacked and (not ticks or ticks[-1][0] < self.last):
             ticks.append((self.last, now_s))
-        oldest = next(iter(self.unacked))
-        while ticks[0][0] < oldest:
-            ticks.popleft()
-        return now_s - ticks[0][1]
+        if len(ticks) > 2 * len(self.unacked):  # Most of them no longer date any message.
+            ticks[:] = sorted({ticks[bisect_left(ticks, (tag,))] for tag in self.unacked})
+        for tag, (owner, _) in self.unacked.items():
+            age_s = now_s - ticks[bisect_left(ticks, (tag,))][1]
+            if age_s <= least_s:
+                return
+            yield owner, age_s

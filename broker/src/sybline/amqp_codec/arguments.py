@@ -96,8 +96,8 @@ def delay_ms(headers: Mapping[str, object]) -> int:
 
 
 def consumer_timeout_ms(arguments: Mapping[str, object]) -> int | None:
-    """Return the ack timeout in the arguments of a queue or a consumer. It cannot exceed the longest lease (L-5)."""
-    return _read_number(arguments, CONSUMER_TIMEOUT, 1, limits.LEASE_RENEWAL_MS_MAX)
+    """Return the ack timeout in the arguments of a queue or a consumer."""
+    return _read_number(arguments, CONSUMER_TIMEOUT, 1, (1 << 63) - 1)
 
 
 def queue_options(arguments: Mapping[str, object]) -> QueueOptions:

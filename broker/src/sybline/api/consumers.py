@@ -13,6 +13,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
+from msgspec import structs
+
 from sybline.api.call import Call
 from sybline.api.context import ApiContext
 from sybline.delivery.consumer_reports import (
@@ -34,6 +36,7 @@ POLLER_IDLE_S: Final = 60.0  # A poller without unacked messages is listed for t
 _POLLERS_MAX: Final = 5_000  # on this member; those with the oldest fetch are dropped first
 _POLLER_UPDATE_S: Final = 1.0  # A busy poller is recorded only this often, because every fetch would pay for it.
 _NEW_REPORTED_S: Final = 0.5  # New and closed consumers are reported after this time at most.
+_WITHDRAWAL_S: Final = 1.0  # A stopping member tries this long to report that its consumers are closed.
 _ADDRESS_CHARACTERS_MAX: Final = 100
 _Key = tuple[str, bytes]  # queue, consumer id
 
@@ -61,12 +64,15 @@ class ConsumerDirectory:
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
         self._unreported: set[_Key] = set()
         self._closed: list[ConsumerInfo] = []  # Streams that the leader still lists.
+        self._is_stopping = False
 
     # --- tracking ---
     def stream_opened(self, call: Call, queue: str, consumer: bytes, prefetch: Callable[[], int]) -> None:
         """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
         key = (queue, consumer)
-        self._streams[key] = _Stream(self._describe(call, key, is_stream=True, prefetch=0), prefetch)
+        info = self._describe(call, key, is_stream=True, prefetch=0)
+        info.is_subscribed = consumer in self._machine().subscribed_consumers(queue)
+        self._streams[key] = _Stream(info, prefetch)
         self._stream_counts[queue] += 1
         self._unreported.add(key)
 
@@ -113,10 +119,13 @@ class ConsumerDirectory:
             if not machine.has_unacked(*key):
                 del self._pollers[key]
                 self._unreported.discard(key)
-        for stream in self._streams.values():
-            stream.info.prefetch = stream.prefetch()
-        pollers = {key: each.info for key, each in self._pollers.items()}
-        return pollers | {key: each.info for key, each in self._streams.items()}
+        return {key: self._current(key) for key in (*self._pollers, *self._streams)}
+
+    def _current(self, key: _Key) -> ConsumerInfo:
+        if (stream := self._streams.get(key)) is None:
+            return self._pollers[key].info
+        stream.info.prefetch = stream.prefetch()
+        return stream.info
 
     # --- reporting ---
     async def keep_reporting(self) -> None:
@@ -126,9 +135,9 @@ class ConsumerDirectory:
             await asyncio.sleep(_NEW_REPORTED_S)
             status, now_s = self._log.status(), self._clock.monotonic_s()
             is_due = status.term != term or now_s >= due_s
-            if status.leader is None or not (is_due or self._unreported or self._closed):
+            if self._is_stopping or status.leader is None or not (is_due or self._unreported or self._closed):
                 continue
-            consumers = [each for key, each in self._local().items() if is_due or key in self._unreported]
+            consumers = list(self._local().values() if is_due else map(self._current, self._unreported))
             consumers += self._closed
             self._unreported.clear()
             self._closed.clear()
@@ -136,7 +145,17 @@ class ConsumerDirectory:
                 term, due_s = status.term, now_s + REPORT_INTERVAL_S
             with suppress(SyblineError):  # The next periodic report repeats what the leader did not get.
                 for note in report_notes(consumers):
-                    await self._ask_leader(note, REPORT_INTERVAL_S)
+                    if not self._is_stopping:
+                        await self._ask_leader(note, REPORT_INTERVAL_S)
+
+    async def withdraw(self) -> None:
+        """Report all consumers as closed, before their clients move to other members. If that fails, reports expire."""
+        self._is_stopping = True
+        closed = [structs.replace(each, is_closed=True) for each in (*self._local().values(), *self._closed)]
+        with suppress(SyblineError, TimeoutError):
+            async with asyncio.timeout(_WITHDRAWAL_S):
+                for note in report_notes(closed):
+                    await self._ask_leader(note, _WITHDRAWAL_S)
 
     async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
         if self._log.status().role != "leader":
@@ -160,6 +179,15 @@ class ConsumerDirectory:
         if subscribed or machine.queue_policy(queue).tracks_consumers:
             return subscribed
         return elsewhere + self._stream_counts[queue]
+
+    async def find_streams(self, call: Call, queue: str) -> list[ConsumerInfo]:
+        """Return some of the streams that `count_streams` knows only from the reports of other members.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        reported = read_response(await self._ask_leader(query_note(queue, b""), call.remaining_s()))
+        return [each for each in reported if each.is_counted and each.member != self._log.status().member]
 
     async def list_consumers(self, call: Call, queue: str) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.

@@ -42,6 +42,7 @@ def build_amqp_server(
         version=version("sybline"),
         virtual_host=settings.amqp.virtual_host,
         needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
+        ack_timeout_s=settings.amqp.consumer_timeout_s,
     )
     tls_context = None if tls is None else tls.http_context
     return AmqpServer(context, settings.listen.host, settings.amqp_port, capacity=capacity, tls=tls_context)

@@ -211,6 +211,7 @@ class MemberProcess:
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
         self._http.close_rest_port()
+        await self._api.directory.withdraw()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
         amqp = () if self._amqp is None else (self._amqp.drain(left_s),)
         await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s), *amqp)

@@ -323,6 +323,11 @@ class AmqpSection(Section):
     max_connections: values.AmqpConnections = Field(
         default=limits.AMQP_CONNECTIONS_DEFAULT, description="Maximum open AMQP connections of this member."
     )
+    consumer_timeout_s: values.AckTimeout = Field(
+        default=limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
+        description="How long a message may stay unacked before its channel is closed; 0 means no timeout. The "
+        "argument `x-consumer-timeout` of a queue or a consumer overrides it.",
+    )
 
 
 class GrpcSection(Section):

@@ -172,6 +172,11 @@ RestConnections: TypeAlias = Annotated[
 AmqpConnections: TypeAlias = Annotated[
     int, Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.AMQP_CONNECTIONS_MAX}")
 ]
+AckTimeout: TypeAlias = Annotated[
+    float,
+    Field(ge=0, le=limits.TTL_MS_MAX / 1000),
+    Allowed(f"seconds up to {limits.TTL_MS_MAX // 1000}, or 0 for no timeout"),
+]
 VirtualHost: TypeAlias = Annotated[
     str, StringConstraints(pattern=r"^[!-~]{1,255}$"), Allowed("1 to 255 printable ASCII characters without spaces")
 ]

@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
+from sybline.delivery.cutting import cut_messages
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
@@ -302,15 +303,27 @@ class Consumer:
             is_final = self._machine().version >= Ack.fields_since["is_final"]
             commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, is_final))
         if commands:
-            settlement = _Settlement(self._tag, len(commands), ranges)
+            weighed = [part for command in commands for part in self._cut(command)]
+            settlement = _Settlement(self._tag, len(weighed), ranges)
             self._settlements.append(settlement)
-            for command in commands:
-                self._submit(settlement, command)
+            for command, weight in weighed:
+                self._submit(settlement, command, weight)
 
-    def _submit(self, settlement: _Settlement, command: Ack | Nack | Discard) -> None:
-        self._multiplexer.submit(command, partial(self._on_settled, settlement, command))
+    def _cut(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
+        """Return commands of bounded work, each with the number of ranges that it may affect without naming them."""
+        if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
+            return [(command, 0)]
+        held = len(self._machine().leased_keys(self.queue, self.holder.consumer))
+        if type(command) is Ack and max(held, len(command.ranges)) <= BATCH_WEIGHT_MAX:  # Long runs are cheap to ack.
+            return [(command, held)]
+        return [(each, BATCH_WEIGHT_MAX) for each in cut_messages(command)]
 
-    def _on_settled(self, settlement: _Settlement, command: Ack | Nack | Discard, outcome: Outcome) -> None:
+    def _submit(self, settlement: _Settlement, command: Ack | Nack | Discard, weight: int) -> None:
+        self._multiplexer.submit(command, partial(self._on_settled, settlement, command, weight), weight=weight)
+
+    def _on_settled(
+        self, settlement: _Settlement, command: Ack | Nack | Discard, weight: int, outcome: Outcome
+    ) -> None:
         if isinstance(outcome, AckResult | Done):  # The latter is the reply to a Nack of undelivered messages.
             if type(outcome) is AckResult and outcome.failed:
                 self.too_late += sum(each.count for each in outcome.failed)
@@ -321,7 +334,7 @@ class Consumer:
                 self.settled_tag = done.tag
                 self.unsettled_ranges -= done.ranges
         elif isinstance(outcome, NoLeader | Overloaded) and self._may_retry(settlement):
-            asyncio.get_running_loop().call_later(RETRY_S, self._submit, settlement, command)
+            asyncio.get_running_loop().call_later(RETRY_S, self._submit, settlement, command, weight)
             return
         else:
             self._fail(outcome)

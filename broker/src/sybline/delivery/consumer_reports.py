@@ -34,6 +34,12 @@ class ConsumerInfo(Struct, array_like=True):
     prefetch: int
     is_closed: bool = False
     protocol: str = ""  # That of its connection, if it has one (S-13).
+    is_subscribed: bool = False  # The state knows it exactly (T-9), so its report, which may be stale, is not counted.
+
+    @property
+    def is_counted(self) -> bool:
+        """Return whether it counts as a consumer of its queue by its report."""
+        return self.is_stream and not self.is_subscribed
 
 
 _consumers: Final = msgpack.Decoder(list[ConsumerInfo])
@@ -115,7 +121,7 @@ class ReportedConsumers:
 
     def _count(self, queue: str, member: int) -> int:
         self._expire()
-        return sum([each.is_stream and each.member != member for each in self._by_queue.get(queue, {}).values()])
+        return sum([each.is_counted and each.member != member for each in self._by_queue.get(queue, {}).values()])
 
     def _remove(self, queue: str, consumer: bytes) -> None:
         if self._reports.pop((queue, consumer), None) is not None:

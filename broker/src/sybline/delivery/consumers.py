@@ -5,7 +5,7 @@ so one small command renews them all.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
@@ -13,8 +13,9 @@ from typing import Final
 from sybline import limits
 from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.clock import Clock
-from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
+from sybline.delivery.cutting import cut_consumers, cut_keys
 from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
@@ -35,7 +36,6 @@ from sybline.state_machine.replies import Done, Rejected
 
 RENEW_S: Final = 4.0
 _FOREVER_MS: Final = limits.TTL_MS_MAX  # The session of a connection ends with its renewals instead.
-RENEWED_RANGES_MAX: Final = 5_000  # Per command, because applying it cannot be interrupted.
 
 
 class Consumers:
@@ -227,20 +227,18 @@ class Consumers:
             elif machine.version < RenewAll.since:
                 renew = Renew(holder, self._open[holder.consumer].queue, LEASE_MS)
                 self._multiplexer.submit(renew, _leave_to_renewal, RENEW_S)
+            elif ranges > BATCH_WEIGHT_MAX and machine.version >= RenewAll.fields_since["end_key"]:
+                consumer = holder.consumer
+                for keys in cut_keys(machine.leased_keys(self._open[consumer].queue, consumer)):
+                    self._begin_renewal(RenewAll(self._process, consumer, consumer, LEASE_MS, *keys))
+                held.append((consumer, 0))
             else:
                 held.append((holder.consumer, ranges))
-        for first, last in _cut(sorted(held)):
-            self._multiplexer.begin(RenewAll(self._process, first, last, LEASE_MS), _leave_to_renewal, RENEW_S)
+        for first, last in cut_consumers(sorted(held)):
+            self._begin_renewal(RenewAll(self._process, first, last, LEASE_MS))
 
-
-def _cut(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
-    """Divide sorted consumers into intervals of about RENEWED_RANGES_MAX ranges, and yield their first and last ids."""
-    start = total = 0
-    for number, (consumer, ranges) in enumerate(held, 1):
-        total += ranges
-        if total >= RENEWED_RANGES_MAX or number == len(held):
-            yield held[start][0], consumer
-            start, total = number, 0
+    def _begin_renewal(self, command: RenewAll) -> None:
+        self._multiplexer.begin(command, _leave_to_renewal, RENEW_S)
 
 
 def _leave_to_renewal(_outcome: Outcome) -> None:

@@ -8,6 +8,8 @@ from msgspec import Struct
 
 from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine import topology_access
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AddBinding
 from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.state import State
 
@@ -46,9 +48,17 @@ class ExchangeReads:
         found = self._state.exchanges.find(name)
         return None if found is None else DeclaredExchange(found.kind, found.alternate, found.bindings, found.traits)
 
-    def has_binding(self, binding: Binding) -> bool:
-        """Return whether a binding to a named exchange exists."""
-        return binding in self._state.exchanges.bindings
+    def is_bound(self, command: AddBinding) -> bool:
+        """Return whether a command only repeats a binding to a named exchange.
+
+        Other arguments make no difference for a user who may not bind, and who relies on an administrator's binding.
+        """
+        state = self._state
+        binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
+        if state.exchanges.has_variant(binding, command.arguments):
+            return True
+        is_denied = topology_access.authorise_binding(state, command, Action.ADD_ROUTING_KEY) is not None
+        return is_denied and binding in state.exchanges.bindings
 
     def exchange_names(self, prefix: str = "") -> list[str]:
         """Return the names of the exchanges that begin with the prefix, sorted."""

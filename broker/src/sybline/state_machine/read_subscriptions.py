@@ -1,5 +1,8 @@
 """The read-only queries of subscriptions, connections and exclusive queues, beside those in `read`."""
 
+from collections.abc import Collection
+
+from sybline import limits
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.queues import subscriptions
@@ -34,6 +37,42 @@ class SubscriptionReads:
             for consumer, queue in self._state.subscribed.items()
             if consumer.endswith(process) and queue.subscribers is not None
         }
+
+    def subscribed_consumers(self, queue: str) -> Collection[bytes]:
+        """Return the consumers that have a subscription of a queue. Use them before the next await."""
+        found = self._state.queues.get(queue)
+        return () if found is None or found.subscribers is None else found.subscribers.by_consumer.keys()
+
+    def has_sole_consumer(self, queue: str) -> bool:
+        """Return whether a consumer keeps all others away from a queue (F-13)."""
+        found = self._state.queues.get(queue)
+        return found is not None and found.subscribers is not None and found.subscribers.has_sole
+
+    def owning_connection(self, queue: str) -> bytes:
+        """Return the session of the connection to which a queue is exclusive, or b"" if there is none (F-11)."""
+        found = self._state.queues.get(queue)
+        return b"" if found is None or found.subscribers is None else found.subscribers.connection
+
+    def has_lost_owner(self, queue: str) -> bool:
+        """Return whether the connection of an exclusive queue has ended, so that a tick will delete the queue."""
+        owner = self.owning_connection(queue)
+        return bool(owner) and self._state.sessions.has_ended(owner)
+
+    def renewed_ms(self, process: bytes) -> int | None:
+        """Return when a member process last renewed its connections and subscriptions, or None if it has none."""
+        until_ms = self._state.subscribing.get(process)
+        return None if until_ms is None else until_ms - limits.SUBSCRIPTION_MS
+
+    def member_of_process(self, process: bytes) -> int | None:
+        """Return the member that a process runs, or None if it has no connection that tells."""
+        session = next(iter(self._state.sessions.connections_of(process)), None)
+        return None if session is None or session.connection is None else session.connection.member
+
+    def leased_keys(self, queue: str, consumer: bytes) -> Collection[int]:
+        """Return the key of each range that a consumer leases, in no order. Use them before the next await."""
+        found = self._state.queues.get(queue)
+        holding = None if found is None else found.holdings.get(consumer)
+        return () if holding is None else holding.deadlines.keys()
 
     def connections_of_process(self, process: bytes) -> list[Caller]:
         """Return the sessions of the connections of a member process (S-13)."""

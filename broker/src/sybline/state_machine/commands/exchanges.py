@@ -1,6 +1,6 @@
 """Commands that manage exchanges and their bindings (R-7). Their tags are 80 to 95."""
 
-from typing import TypeAlias
+from typing import ClassVar, TypeAlias
 
 from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine.commands.base import Caller, Command
@@ -45,7 +45,9 @@ class AddBinding(Command, frozen=True, tag=83):
     routing_key: str
     destination: str
     to_exchange: bool = False
+    arguments: bytes = b""  # The digest of its AMQP arguments, if it has any (R-10).
     since = 3
+    fields_since: ClassVar = {"arguments": 4}
 
     def new_names(self) -> tuple[str, ...]:
         return () if self.routing_key == "*" else (self.routing_key,)  # This pattern is as old as exchanges.
@@ -57,7 +59,9 @@ class RemoveBinding(Command, frozen=True, tag=84):
     routing_key: str
     destination: str
     to_exchange: bool = False
+    arguments: bytes | None = None  # As in `AddBinding`. None removes the binding with whatever arguments it has.
     since = 3
+    fields_since: ClassVar = {"arguments": 4}
 
 
 ExchangeCommand: TypeAlias = DeclareExchange | ConfigureExchange | DeleteExchange | AddBinding | RemoveBinding

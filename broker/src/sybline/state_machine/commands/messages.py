@@ -107,7 +107,11 @@ class RenewAll(Command, frozen=True, tag=11):
     first: bytes
     last: bytes
     lease_ms: int
+    # If `end_key` is set, only the ranges whose keys begin in this interval are renewed.
+    first_key: int = 0
+    end_key: int = 0
     since = 3
+    fields_since: ClassVar = {"first_key": 4, "end_key": 4}
 
 
 class AnnounceConsumers(Command, frozen=True, tag=12):

@@ -12,7 +12,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import topics
-from sybline.state_machine.queues.exchanges import Binding, Exchange, ExchangeTraits
+from sybline.state_machine.queues.exchanges import UNKNOWN_ARGUMENTS, Binding, Exchange, ExchangeTraits
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.topology_access import authorise_binding, authorise_target
@@ -100,12 +100,24 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
     binding = _find_binding(state, command, Action.ADD_ROUTING_KEY)
     if isinstance(binding, Rejected):
         return binding
-    if binding in state.exchanges.bindings:
+    if state.exchanges.has_variant(binding, command.arguments):
         return _ALREADY
+    if (known := state.exchanges.bindings.get(binding)) is not None:
+        if len(known) >= limits.BINDING_VARIANTS_MAX:
+            return Rejected(Reason.LIMIT, "bindings that differ only in arguments", (limits.BINDING_VARIANTS_MAX,))
+        variants = (*known, command.arguments)
+        return _check_total(state) or _done_after(partial(state.exchanges.set_variants, binding, variants))
     exchange = state.exchanges.find(binding.exchange)
     assert exchange is not None
     rejected = _check_limits(state, exchange, binding.routing_key)
-    return rejected or _done_after(partial(state.exchanges.bind, binding))
+    variants = (command.arguments,) if state.version >= 4 else UNKNOWN_ARGUMENTS
+    return rejected or _done_after(partial(state.exchanges.bind, binding, variants))
+
+
+def _check_total(state: State) -> Rejected | None:
+    if state.routing.bindings + state.exchanges.variants >= limits.BINDINGS_MAX:
+        return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
+    return None
 
 
 def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejected | None:
@@ -117,8 +129,8 @@ def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejecte
             return Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (limits.TOPIC_PATTERNS_MAX,))
         if not others and state.exchanges.count_patterns() >= limits.ALL_TOPIC_PATTERNS_MAX:
             return Rejected(Reason.LIMIT, "wildcard patterns", (limits.ALL_TOPIC_PATTERNS_MAX,))
-    if state.routing.bindings + len(state.exchanges.bindings) >= limits.BINDINGS_MAX:
-        return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
+    if (rejected := _check_total(state)) is not None:
+        return rejected
     if len(others) >= limits.QUEUES_PER_KEY_MAX:
         what = "bindings of a fanout exchange" if exchange.kind == "fanout" else "bindings of a routing key"
         return Rejected(Reason.LIMIT, what, (limits.QUEUES_PER_KEY_MAX,))
@@ -126,10 +138,17 @@ def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejecte
 
 
 def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> Decision:
-    """Decide the removal of a binding."""
+    """Decide the removal of a binding, or of one of the arguments that it was made with (R-10)."""
     binding = _find_binding(state, command, Action.DELETE_ROUTING_KEY)
     if isinstance(binding, Rejected):
         return binding
-    if binding not in state.exchanges.bindings:
+    known = state.exchanges.bindings.get(binding)
+    if known is None:
         return _ALREADY
+    if command.arguments is not None:
+        removed = command.arguments if command.arguments in known else None  # Unknown arguments match any.
+        if removed not in known:
+            return _ALREADY
+        if left := tuple(each for each in known if each != removed):
+            return _done_after(partial(state.exchanges.set_variants, binding, left))
     return _done_after(partial(state.exchanges.unbind, binding))

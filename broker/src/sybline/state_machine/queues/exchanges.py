@@ -4,9 +4,9 @@ The default exchange, whose name is empty, is in `routing`. The rules are in `ex
 which exchanges and bindings exist, never on their order or on the cache.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import msgpack
 
@@ -31,6 +31,20 @@ class Binding(NamedTuple):
     routing_key: str
     destination: str
     to_exchange: bool
+
+
+# The digests of the different arguments that one binding was made with. It lasts until each of them is unbound (R-10).
+# None stands for those of a binding from before state version 4, which are unknown.
+Variants: TypeAlias = tuple[bytes | None, ...]
+UNKNOWN_ARGUMENTS: Final[Variants] = (None,)
+
+
+class _BindingRow(NamedTuple):
+    exchange: str
+    routing_key: str
+    destination: str
+    to_exchange: bool
+    variants: Variants = UNKNOWN_ARGUMENTS  # The default is not written, so that earlier releases can read the row.
 
 
 class ExchangeTraits(NamedTuple):
@@ -88,7 +102,7 @@ class Exchange:
 
 
 _exchanges_decoder = msgpack.Decoder(list[tuple[str, ExchangeKind, str, ExchangeTraits]])
-_bindings_decoder = msgpack.Decoder(list[Binding])
+_bindings_decoder = msgpack.Decoder(list[_BindingRow])
 _pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
 
 
@@ -100,24 +114,25 @@ def _decode_exchanges(page: bytes) -> Iterator[tuple[str, Exchange]]:
     return ((row[0], Exchange(*row)) for row in _exchanges_decoder.decode(page))
 
 
-def _encode_bindings(rows: dict[Binding, None]) -> bytes:
-    return msgpack.encode(list(rows))
+def _encode_bindings(rows: dict[Binding, Variants]) -> bytes:
+    return msgpack.encode([each if known == UNKNOWN_ARGUMENTS else (*each, known) for each, known in rows.items()])
 
 
-def _decode_bindings(page: bytes) -> Iterable[tuple[Binding, None]]:
-    return dict.fromkeys(_bindings_decoder.decode(page)).items()
+def _decode_bindings(page: bytes) -> Iterator[tuple[Binding, Variants]]:
+    return ((Binding(*row[:4]), row.variants) for row in _bindings_decoder.decode(page))
 
 
 class Exchanges:
     """All named exchanges and their bindings."""
 
-    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named")
+    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named", "variants")
 
     def __init__(self, queues: Mapping[str, Queue]) -> None:
         """`queues` is the state's table of queues, which this only reads."""
         self._queues = queues
         self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
-        self.bindings: Table[Binding, None] = Table(_ROWS_PER_PAGE, _encode_bindings)
+        self.bindings: Table[Binding, Variants] = Table(_ROWS_PER_PAGE, _encode_bindings)
+        self.variants = 0  # Of all bindings.
         self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
         self._cache: dict[tuple[str, str], _Route] = {}
         self._cache_cost = 0
@@ -177,6 +192,11 @@ class Exchanges:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""
         return sorted(self._incoming.get((destination, to_exchange), ()))
 
+    def has_variant(self, binding: Binding, arguments: bytes) -> bool:
+        """Return whether a binding exists with these arguments. Unknown ones are most likely none."""
+        known = self.bindings.get(binding) or ()
+        return arguments in known or (not arguments and None in known)
+
     def count_patterns(self) -> int:
         """Return the sum of the distinct wildcard patterns of each exchange."""
         return sum(len(exchange.patterns) for exchange in self.named.values())
@@ -205,14 +225,19 @@ class Exchanges:
             self.named.remove(exchange.name)
         self._clear_cache()
 
-    def bind(self, binding: Binding) -> None:
+    def bind(self, binding: Binding, variants: Variants = UNKNOWN_ARGUMENTS) -> None:
         """Add a binding that does not exist, between ends that do or are predeclared."""
         for name in (binding.exchange, binding.destination) if binding.to_exchange else (binding.exchange,):
             if name not in self.named:
                 self.add(Exchange(name, PREDECLARED[name], ""))
-        self.bindings.put(binding, None)
+        self.bindings.put(binding, variants)
         self._index(binding)
         self._clear_cache()
+
+    def set_variants(self, binding: Binding, variants: Variants) -> None:
+        """Change the arguments of a binding that exists. They do not affect routing."""
+        self.variants += len(variants) - len(self.bindings[binding])
+        self.bindings.put(binding, variants)
 
     def _index(self, binding: Binding) -> None:
         exchange = self.named[binding.exchange]
@@ -221,6 +246,7 @@ class Exchanges:
             exchange.patterns.add(key)
         exchange.keys.setdefault(key, {})[binding] = None
         exchange.bindings += 1
+        self.variants += len(self.bindings[binding])
         exchange.sorted = None
         self._incoming.setdefault((binding.destination, binding.to_exchange), {})[binding] = None
 
@@ -231,6 +257,7 @@ class Exchanges:
 
     def _unindex(self, binding: Binding) -> bool:
         """Remove a binding, and return whether it was the last one of an auto-delete exchange."""
+        self.variants -= len(self.bindings[binding])
         self.bindings.remove(binding)
         exchange = self.named[binding.exchange]
         exchange.bindings -= 1
@@ -290,5 +317,6 @@ class Exchanges:
             assert len(exchange.patterns) == sum(map(exchange.is_pattern, exchange.keys)) <= limits.TOPIC_PATTERNS_MAX
         assert len(self.bindings) == sum(exchange.bindings for exchange in self.named.values())
         assert len(self.bindings) == sum(map(len, self._incoming.values()))
+        assert self.variants == sum(map(len, self.bindings.values()))
         for (name, routing_key), route in self._cache.items():
             assert route == self._find_route(name, routing_key), "no cached route is stale"

@@ -35,3 +35,7 @@ class Holding:
     def sorted_keys(self) -> list[int]:
         """Return the keys of its ranges."""
         return sorted(self.deadlines)
+
+    def keys_between(self, first: int, end: int) -> list[int]:
+        """Return the keys of its ranges from `first` to before `end`, sorted."""
+        return sorted([key for key in self.deadlines if first <= key < end])

@@ -207,7 +207,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        _renew(state, queue, holding, command.lease_ms)
+        _renew(state, queue, holding.sorted_keys(), command.lease_ms)
         return Done()
 
     return change
@@ -216,7 +216,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
     renewed = [
-        (queue, session.consumer, holding)
+        (session, queue, holding)
         for session, queue, holding in holdings_of_process(state, command.process)
         if command.first <= session.consumer <= command.last and session.live_until_ms > state.now_ms
     ]
@@ -224,9 +224,13 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        for queue, consumer, holding in renewed:
-            _renew(state, queue, holding, command.lease_ms)
-            _reschedule(state, queue, consumer, holding)  # Otherwise ticks would check each consumer at its own time.
+        for session, queue, holding in renewed:
+            keys = (
+                holding.keys_between(command.first_key, command.end_key) if command.end_key else holding.sorted_keys()
+            )
+            # The member of a connection enforces its ack timeout instead of the limit of a lease (L-5).
+            _renew(state, queue, keys, command.lease_ms, is_endless=bool(session.parent) and state.version >= 4)
+            _reschedule(state, queue, session.consumer, holding)  # Otherwise ticks would check each at its own time.
         return Done()
 
     return change
@@ -257,9 +261,12 @@ def holdings_of_process(state: State, process: bytes) -> Iterator[tuple[Session,
                     yield session, queue, holding
 
 
-def _renew(state: State, queue: Queue, holding: Holding, lease_ms: int) -> None:
-    for span in queue.leased_ranges(holding):
-        queue.renew(span, span.count, _renewed_until(span, lease_ms, state.now_ms))
+def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_endless: bool = False) -> None:
+    for key in keys:
+        span = queue.leased.at(key)
+        assert span is not None
+        until_ms = state.now_ms + lease_ms if is_endless else _renewed_until(span, lease_ms, state.now_ms)
+        queue.renew(span, span.count, max(span.deadline_ms, until_ms))
 
 
 def _put(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:

@@ -1,0 +1,102 @@
+"""Holds a method that meets an exclusive queue or consumer of a member that may be dead (S-13).
+
+A client whose member has died reconnects at once, and meets the locks of its own former connection. Most clients give
+up at the first error, so the method waits until the lock has lapsed, or until its member proves to be alive. The caller
+then checks the lock as usual.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.amqp.context import Client
+from sybline.delivery.consumers import RENEW_S
+from sybline.errors import SyblineError
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
+
+_POLL_S: Final = 0.2
+_PROBES: Final = 3  # A member that has not answered a heartbeat by then is judged by its next renewal.
+_HOLD_S_MAX: Final = 2 * limits.SUBSCRIPTION_MS / 1000  # An election delays the lapse.
+_OVERDUE_MS: Final = 1000 * RENEW_S + 500
+
+
+class _Holder(NamedTuple):
+    """The member process that serves the owner of a lock."""
+
+    process: bytes
+    member: int | None
+
+
+async def outwait_owner(client: Client, queue: str) -> None:
+    """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
+
+    async def find() -> Collection[_Holder]:
+        owner = client.machine().owning_connection(queue)
+        return _holders_of(client, (owner,) if owner else ())
+
+    await _outwait(client, find)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_HOLD_S_MAX):
+            while client.machine().has_lost_owner(queue):  # noqa: ASYNC110 - the state has no notification
+                await asyncio.sleep(_POLL_S)
+
+
+async def outwait_consumers(client: Client, queue: str, *, is_exclusive: bool) -> None:
+    """Wait while consumers that may be dead keep a new one away: an exclusive one, or any if the new one is."""
+
+    async def find() -> Collection[_Holder]:
+        machine = client.machine()
+        if not (is_exclusive or machine.has_sole_consumer(queue)):
+            return ()
+        if subscribed := machine.subscribed_consumers(queue):
+            return _holders_of(client, subscribed)
+        streams = await client.context.directory.find_streams(client.new_call(), queue)
+        return {_Holder(each.consumer[-PROCESS_BYTES:], each.member) for each in streams}
+
+    await _outwait(client, find)
+
+
+def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_Holder]:
+    processes = {each[-PROCESS_BYTES:] for each in sessions}
+    return [_Holder(each, client.machine().member_of_process(each)) for each in processes]
+
+
+async def _outwait(client: Client, find: Callable[[], Awaitable[Collection[_Holder]]]) -> None:
+    holders = await find()
+    if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
+        return
+    renewals = {each.process: client.machine().renewed_ms(each.process) for each in holders}
+    if await _reaches_any(client, holders):
+        return
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_HOLD_S_MAX):
+            while (holders := await find()) and all(each.process in renewals for each in holders):
+                if any(client.machine().renewed_ms(each) not in (None, last) for each, last in renewals.items()):
+                    return
+                await asyncio.sleep(_POLL_S)
+
+
+async def _reaches_any(client: Client, holders: Collection[_Holder]) -> bool:
+    """Return whether the leader hears from the member of a holder after this call.
+
+    A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.
+    """
+    log, now_s = client.context.parts.log, client.context.parts.clock.monotonic_s
+    members = {each.member for each in holders if not _is_overdue(client, each.process)} - {None, log.status().member}
+    began_s = now_s()
+    with suppress(SyblineError):  # The renewals decide instead.
+        for _ in range(_PROBES if members else 0):
+            elapsed_s = now_s() - began_s
+            view = await log.ask_leader_membership(deadline_s=limits.LEADER_WAIT_S)
+            ages_s = [each.heard_age_s for each in view.members if each.info.id in members and each.connected]
+            if view.member in members or any(each <= elapsed_s for each in ages_s):
+                return True
+            await asyncio.sleep(_POLL_S)
+    return False
+
+
+def _is_overdue(client: Client, process: bytes) -> bool:
+    renewed_ms = client.machine().renewed_ms(process)
+    return renewed_ms is not None and client.context.parts.log.now_ms() - renewed_ms > _OVERDUE_MS

@@ -1,0 +1,56 @@
+"""Divides renewals, acks and nacks into commands of bounded work, because applying one cannot be interrupted."""
+
+from collections.abc import Collection, Iterator, Sequence
+from itertools import pairwise
+
+from msgspec import structs
+
+from sybline.delivery.batcher import BATCH_WEIGHT_MAX
+from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
+
+
+def cut_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the first and last id of each interval of sorted consumers, which are given with their numbers of ranges.
+
+    No interval includes a consumer with 0 ranges, which is renewed separately.
+    """
+    part: list[bytes] = []
+    total = 0
+    for consumer, ranges in held:
+        if part and (not ranges or total + ranges > BATCH_WEIGHT_MAX):
+            yield part[0], part[-1]
+            part, total = [], 0
+        if ranges:
+            part.append(consumer)
+            total += ranges
+    if part:
+        yield part[0], part[-1]
+
+
+def cut_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
+    """Yield the first key and the end of each interval of one consumer's ranges.
+
+    They are equally large: a message that is renewed alone would count as delivered alone if its lease expired (N-5).
+    """
+    ordered, parts = sorted(keys), -(-len(keys) // BATCH_WEIGHT_MAX)
+    # An ack of the beginning of the last range moves its key, so the last interval is open.
+    return pairwise([*(ordered[len(keys) * number // parts] for number in range(parts)), (1 << 64) - 1])
+
+
+def cut_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
+    """Yield commands that together have the effect of this one. One range that it names may be many in the state."""
+    delays = command.delays_ms if isinstance(command, Nack) else ()
+    parts: list[list[tuple[PositionRange, int]]] = []  # With the number of the range that each comes from.
+    room = 0
+    for number, each in enumerate(command.ranges):
+        position, left = each.position, each.count
+        while left:
+            if not room:
+                parts.append([])
+                room = BATCH_WEIGHT_MAX
+            count = min(left, room)
+            parts[-1].append((each if count == each.count else PositionRange(position, count), number))
+            position, left, room = position + count, left - count, room - count
+    for part in parts:
+        cut = structs.replace(command, ranges=tuple([each for each, _ in part]))
+        yield structs.replace(cut, delays_ms=tuple([delays[number] for _, number in part])) if delays else cut

@@ -1,0 +1,24 @@
+"""The work of a method does not grow with what its channel already has."""
+
+import cProfile
+import pstats
+
+import pytest
+
+from tests.broker.amqp.steps import with_queue
+from tests.support.amqp import Amqp, Channel
+
+
+async def calls_to_open(channel: Channel, consumers: int) -> int:
+    """Open consumers, and return the calls of the member's own functions."""
+    with cProfile.Profile() as profile:
+        for _ in range(consumers - 1):
+            channel.send("basic.consume", queue="q", nowait=True)
+        await channel.call("basic.consume", queue="q")
+    return sum(each[1] for (file, _, _), each in pstats.Stats(profile).stats.items() if "/src/sybline/" in file)
+
+
+@pytest.mark.slow
+async def test_opening_ten_times_the_consumers_takes_ten_times_the_calls(amqp: Amqp) -> None:
+    few = await calls_to_open(await with_queue(amqp), 50)
+    assert await calls_to_open(await amqp.channel(), 500) < 12 * few

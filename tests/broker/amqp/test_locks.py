@@ -1,0 +1,102 @@
+"""A method that meets the lock of another member fails only if that member is alive."""
+
+import asyncio
+import math
+from typing import Any
+
+import pytest
+
+from sybline.amqp import locks
+from sybline.delivery.consumer_reports import ConsumerInfo, count_note, report_notes
+from sybline.state_machine.commands import (
+    Caller,
+    ConnectionInfo,
+    DeclareQueue,
+    OpenSession,
+    RenewSubscriptions,
+    Subscribe,
+)
+from sybline.state_machine.policy import QueuePolicy
+from tests.broker.amqp.steps import ending, pass_time, ping, until, with_queue
+from tests.support.amqp import Amqp, Channel, Method
+from tests.support.cluster import ADMIN
+
+PROCESS = b"process2"
+LOGIN, CONSUMER = Caller(ADMIN, b"login   " + PROCESS), b"consumer" + PROCESS
+# For each kind of lock, the method that meets it and its error.
+LOCKS: dict[str, tuple[str, dict[str, Any], int]] = {
+    "queue": ("queue.declare", {"queue": "own", "exclusive": True}, 405),
+    "sole": ("basic.consume", {"queue": "q"}, 403),
+    "two soles": ("basic.consume", {"queue": "q", "exclusive": True}, 403),
+    "shared": ("basic.consume", {"queue": "q", "exclusive": True}, 403),
+}
+
+
+@pytest.fixture(autouse=True)
+def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(locks, "_POLL_S", 0.001)
+
+
+async def meet_lock(member: Amqp, lock: str, *, at: int = 2) -> Channel:
+    """Give a connection of another process a lock, and send the method that meets it."""
+    channel, log = await with_queue(member), member.api.log
+    epoch, info = log.machine.credential(ADMIN).epoch, ConnectionInfo("amqp", "", "", at)
+    log.apply(OpenSession(ADMIN, epoch, LOGIN.consumer, LOGIN.consumer, 10**9, b"", info))
+    if lock == "queue":
+        log.apply(DeclareQueue(LOGIN, "own", "own", 10, 0, False, policy=QueuePolicy(exclusive=True)))
+    elif lock == "shared":
+        for note in report_notes([ConsumerInfo("q", CONSUMER, ADMIN, "", at, True, 1)]):
+            member.context.parts.polls.on_note(note)
+        log.leaders_answer = member.context.parts.polls.on_note
+    else:
+        log.apply(Subscribe(LOGIN, "q", CONSUMER, "", is_sole=True))
+    channel.send(LOCKS[lock][0], **LOCKS[lock][1])
+    return channel
+
+
+async def held_until(member: Amqp, channel: Channel, event) -> Method:
+    await asyncio.sleep(20 * locks._POLL_S)
+    await ping(channel)
+    assert not channel.inbox
+    await event()
+    return await channel.receive()
+
+
+@pytest.mark.parametrize("lock", LOCKS)
+async def test_the_lock_of_a_member_that_the_leader_hears_is_an_error(member: Amqp, lock: str) -> None:
+    member.api.log.heard_ages_s[2] = 0.0
+    assert ending(await (await meet_lock(member, lock)).receive()) == ("channel", LOCKS[lock][2])
+
+
+@pytest.mark.parametrize("lock", LOCKS)
+async def test_a_method_succeeds_once_the_lock_of_a_dead_member_has_lapsed(member: Amqp, lock: str) -> None:
+    member.api.log.heard_ages_s[2] = math.inf
+    reply = await held_until(member, await meet_lock(member, lock), lambda: pass_time(member, 16))
+    assert reply.name == f"{LOCKS[lock][0]}ok"
+
+
+@pytest.mark.parametrize("lock", LOCKS)
+async def test_a_held_method_fails_once_the_lock_is_renewed(member: Amqp, lock: str) -> None:
+    async def renew() -> None:
+        await pass_time(member, 1)
+        member.api.log.apply(RenewSubscriptions(PROCESS))
+
+    assert ending(await held_until(member, await meet_lock(member, lock), renew)) == ("channel", LOCKS[lock][2])
+
+
+async def test_the_lock_of_an_earlier_process_of_this_member_is_waited_for(member: Amqp) -> None:
+    channel = await meet_lock(member, "queue", at=member.api.log.status().member)
+    assert (await held_until(member, channel, lambda: pass_time(member, 16))).name == "queue.declareok"
+
+
+@pytest.mark.slow
+async def test_the_leader_counts_no_report_of_an_exclusive_consumer_or_of_a_stopping_member(member: Amqp) -> None:
+    def count(queue: str) -> int:
+        return int.from_bytes(member.context.parts.polls.on_note(count_note(queue, 2)))
+
+    await (await with_queue(member, queue="sole")).call("basic.consume", queue="sole", exclusive=True)
+    await (await with_queue(member)).call("basic.consume", queue="q")
+    await until(lambda: count("q"))
+    assert not count("sole")
+    await member.context.directory.withdraw()
+    assert not count("q")

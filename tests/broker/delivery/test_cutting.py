@@ -1,0 +1,83 @@
+"""However much a consumer holds, each command that renews, acks or nacks it does a bounded amount of work."""
+
+import asyncio
+
+import pytest
+
+from sybline.delivery import batcher, consumer, consumers, cutting
+from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
+from sybline.state_machine.queues.queue import Queue
+from tests.support.multiplexers import Scene, Worker
+from tests.support.replicas import batch, ranges_of
+from tests.support.waiting import wait_for
+
+MOST = 10
+
+
+@pytest.fixture(autouse=True)
+def small_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (batcher, consumer, consumers, cutting):
+        monkeypatch.setattr(module, "BATCH_WEIGHT_MAX", MOST)
+
+
+async def holding(scene: Scene, ranges: int) -> Worker:
+    """Return a consumer with so many messages of one entry, which are a range each because their sizes differ."""
+    scene.log.apply(batch(scene.root, *(("q", bytes(1 + number % 2)) for number in range(ranges))))
+    worker = await scene.consume(ranges)
+    await wait_for(lambda: len(worker.received) == ranges, what="all are leased", poll_s=0)
+    return worker
+
+
+def count_by_entry(scene: Scene, monkeypatch: pytest.MonkeyPatch, method: str) -> dict[int, int]:
+    """Count the calls of a method of queues in each log entry."""
+    calls: dict[int, int] = {}
+    original = getattr(Queue, method)
+
+    def counted(*arguments):
+        index = scene.log.machine._state.index
+        calls[index] = calls.get(index, 0) + 1
+        return original(*arguments)
+
+    monkeypatch.setattr(Queue, method, counted)
+    return calls
+
+
+async def test_each_range_is_renewed_once_and_few_in_one_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    scene, held = Scene(), (4, 101, 6, 3, 10, 11)
+    for ranges in held:
+        await holding(scene, ranges)
+    calls = count_by_entry(scene, monkeypatch, "renew")
+    scene.log.advance(10)
+    scene.consumers[0]._renew_leases()
+    for _ in range(10):
+        await asyncio.sleep(0)
+    scene.log.advance(10)
+    assert sum(calls.values()) == scene.log.machine.queue("q").leased == sum(held)
+    assert 1 < min(calls.values()) <= max(calls.values()) <= MOST
+
+
+async def test_a_cluster_of_version_3_renews_a_consumer_in_one_command() -> None:
+    scene = Scene(version=3)
+    await holding(scene, 25)
+    scene.kinds()
+    scene.consumers[0]._renew_leases()
+    assert [each.end_key for each in scene.log.entries] == [0]
+
+
+@pytest.mark.parametrize("kind", [None, Nack, Discard])
+async def test_a_mass_ack_or_nack_takes_several_entries(kind, monkeypatch: pytest.MonkeyPatch) -> None:
+    scene = Scene()
+    worker = await holding(scene, 95)
+    calls, own = count_by_entry(scene, monkeypatch, "end_lease"), worker.consumer
+    ranges = consumer.merge_ranges(list(ranges_of(worker.received)))
+    own.settle(1, () if kind else ranges, [kind(own.holder, "q", ranges)] if kind else ())
+    await wait_for(lambda: own.settled_tag == 1, what="all is committed", poll_s=0)
+    assert (sum(calls.values()), max(calls.values()), own.too_late) == (95, MOST, 0)
+
+
+def test_the_parts_of_a_nack_keep_their_delays() -> None:
+    nack = Nack(Caller("", b""), "q", (PositionRange(0, 4), PositionRange(20, 8)), delays_ms=(1, 2))
+    assert [(each.ranges, each.delays_ms) for each in cutting.cut_messages(nack)] == [
+        ((PositionRange(0, 4), PositionRange(20, 6)), (1, 2)),
+        ((PositionRange(26, 2),), (2,)),
+    ]
