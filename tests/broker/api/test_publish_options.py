@@ -13,7 +13,7 @@ from sybline.delivery.scheduler import ready_runs
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_MARKS, Caller, DeclareQueue, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.replies import KeyRejected, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.replies import KeyRejected, PartRejected, Reason, Rejected
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
@@ -159,7 +159,7 @@ def test_skips_cover_only_messages_that_were_stored() -> None:
         KeyRejected(0, Rejected(Reason.QUEUE_FULL, "large", (4, 4, 1)), stored=4),
     )
     invalid_row = RejectedMessages(12, 1, invalid("priority", "too high"))
-    rejected, skipped = find_unstored(PartlyEnqueued(1, keys), 10, rows, [invalid_row])
+    rejected, skipped = find_unstored([PartRejected(9, 17, keys)], 10, rows, [invalid_row])
     assert [(each.first, each.messages) for each in rejected] == [(12, 1), (16, 2)]
     assert skipped == [(11, 1, "small"), (14, 2, "small")]
 

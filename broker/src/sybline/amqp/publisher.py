@@ -7,6 +7,7 @@ producer row in the state. A message whose outcome is unknown is never nacked: t
 import asyncio
 from collections import Counter, deque
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from sybline import limits
@@ -65,9 +66,10 @@ class _Flight:
         )
 
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
-        self.bytes = runs_stored = steps = 0
+        self.bytes = cost = steps = 0
         rows: list[EnqueueRun] = []
-        is_marked, target, number, queues = False, None, 0, 0
+        is_marked, target, number, run_cost = False, None, 0, 0
+        has_marks = any(each.marks is not NO_MARKS for each in islice(waiting, _FRAME_MESSAGES_MAX))
         while waiting and self.bytes < _FRAME_BYTES and len(rows) < _FRAME_MESSAGES_MAX:
             message = waiting[0]
             if message.target is not target:
@@ -77,9 +79,9 @@ class _Flight:
                         break
                     steps += client.machine().route_steps(*target.destination)
                 number = self.key_numbers.setdefault(target.destination, len(self.key_numbers))
-                queues = len(client.machine().queues_of(*target.destination) or ())
-            runs_stored += queues
-            if runs_stored > limits.PUBLISHED_RUNS_MAX // 2 and rows:  # Bindings may be added before it is applied.
+                run_cost = client.machine().run_cost(*target.destination, is_marked=has_marks)
+            cost += run_cost
+            if cost > limits.PUBLISH_COST_MAX and rows:
                 break
             self.messages.append(waiting.popleft())
             rows.append(EnqueueRun(number, 1, len(message.body)))

@@ -55,7 +55,8 @@ class Multiplexer:
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
-        self._queues_of: dict[tuple[str, str], tuple[str, ...]] = {}  # By routing key and exchange, since the flush.
+        # The queues and the cost of a run, by routing key and exchange, since the flush.
+        self._routes: dict[tuple[str, str], tuple[tuple[str, ...], int]] = {}
         self._deferred: list[Callable[[], None]] = []
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
@@ -85,14 +86,17 @@ class Multiplexer:
                 size += sum(map(len, command.exchanges))
         steps = 0
         for destination, messages in ready_runs(command):
-            queues = self._queues_of.get(destination)
-            if queues is None:
+            route = self._routes.get(destination)
+            if route is None:
                 if destination[1]:
                     if steps > limits.FRAME_ROUTE_STEPS_MAX:
                         break  # Apply rejects the other keys without routing them.
                     steps += self._machine().route_steps(*destination)
-                queues = self._queues_of[destination] = self._machine().queues_of(*destination) or ()
-            weight += len(queues)
+                queues = self._machine().queues_of(*destination) or ()
+                cost = self._machine().run_cost(*destination, is_marked=False) if len(queues) > 1 else len(queues)
+                route = self._routes[destination] = queues, cost
+            queues, cost = route
+            weight += cost
             if messages:
                 self.scheduler.expect(queues, messages)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
@@ -185,7 +189,7 @@ class Multiplexer:
             submit()
         self.scheduler.distribute()
         self._is_flushing = False
-        self._queues_of.clear()
+        self._routes.clear()
         version = self._machine().version
         self._publishes.flush(add, version)
         self._commands.flush(add, version)

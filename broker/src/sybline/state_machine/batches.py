@@ -66,7 +66,7 @@ def _plain_count(command: Enqueue) -> int:
     """Return the number of messages if the publish is one well-formed run without special rules, or else 0."""
     if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
         return 0
-    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges[1:]):
+    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.part_of or command.exchanges[1:]):
         return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)

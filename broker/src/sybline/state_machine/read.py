@@ -219,6 +219,10 @@ class StateReads:
         """Return the reply to a publish whose idempotency key was used before (P-8), or None if the key is new."""
         return publishing.reply_to_duplicate(self._state, command)
 
+    def last_sequence(self, user: str, producer: bytes) -> int:
+        """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
+        return self._state.producers.last_sequence(user, producer)
+
     def moved_before(self, command: Redrive) -> Moved | Rejected:
         """Return what earlier commands with the idempotency key of this one have moved (D-7)."""
         return redrive.moved_before(self._state, command)

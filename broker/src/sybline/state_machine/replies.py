@@ -117,6 +117,22 @@ class PartlyEnqueued(Reply, frozen=True, tag=7):
     keys: tuple[KeyRejected, ...]
 
 
+class PartRejected(Stored, frozen=True):
+    """The rejections of the messages of a frame with a sequence number above `after`, up to `sequence`."""
+
+    after: int
+    sequence: int
+    keys: tuple[KeyRejected, ...]  # `stored` counts from the first of these messages.
+
+
+class PartEnqueued(Reply, frozen=True, tag=9):
+    """A part of a frame is stored. If the frame has a producer, `rejected` covers its earlier parts too (T-10)."""
+
+    index: int
+    rejected: tuple[PartRejected, ...]
+    since = 4
+
+
 class Delivery(Stored, frozen=True):
     """`count` consecutive positions of equal size and history, leased to the caller."""
 
@@ -164,5 +180,14 @@ class Replies(Reply, frozen=True, tag=8):
 
 
 AnyReply: TypeAlias = (
-    Rejected | Done | Enqueued | PartlyEnqueued | CheckedOut | AckResult | Moved | SessionOpened | Replies
+    Rejected
+    | Done
+    | Enqueued
+    | PartlyEnqueued
+    | PartEnqueued
+    | CheckedOut
+    | AckResult
+    | Moved
+    | SessionOpened
+    | Replies
 )

@@ -1,13 +1,17 @@
 """Streams.Publish: receives frames of messages and sends cumulative confirms (T-1, T-2).
 
-Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. For backpressure, the
-stream is not read while too many frames or bytes are unconfirmed, or a large frame waits for memory (Z-7).
+Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. A frame that is too much
+work for one command becomes several (`publish_parts.py`). For backpressure, the stream is not read while too many
+frames or bytes are unconfirmed, a large frame waits for memory (Z-7), or the parts of a frame are being stored.
 """
 
 import asyncio
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import ExitStack
+from functools import partial
+from itertools import accumulate
 from typing import Final
 
 import grpc
@@ -21,12 +25,13 @@ from sybline.api.error_mapping import rejection_error
 from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
+from sybline.api.streams.publish_parts import cut, find_cut, is_light
 from sybline.api.validation import invalid
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.multiplexer import Multiplexer, resolve
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import EnqueueFrame
-from sybline.state_machine.replies import PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.replies import Enqueued, PartEnqueued, PartlyEnqueued, PartRejected, Reason, Rejected
 from sybline.util.binary import encode_varint
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome
@@ -35,6 +40,7 @@ from sybline.v1 import streams_pb2 as pb
 PRODUCER_BYTES_MAX: Final = 64
 SEQUENCE_MAX: Final = (1 << 63) - 1
 _CONFIRMED_TAG: Final = b"\x08"  # of the field `PublishResponse.confirmed`
+_NOT_PROPOSED: Final = Rejected(Reason.INTERNAL, "a part of the frame was not proposed")
 _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 
 
@@ -61,6 +67,12 @@ class _Frame:
         if self._reservation is not None:
             self._reservation.release()
         self._confirmer.wake()
+
+    def parts_of(self, outcome: Outcome) -> Sequence[PartRejected]:
+        """Return the rejections in the reply to the frame, whether it was stored in parts or as a whole."""
+        if isinstance(outcome, PartlyEnqueued):
+            return [PartRejected(self.first - 1, self.last, outcome.keys)]
+        return outcome.rejected if isinstance(outcome, PartEnqueued) else ()
 
 
 class PublishStream:
@@ -117,8 +129,8 @@ class PublishStream:
                 return
             if len(raw) > LARGE_BYTES:
                 await self._propose_large_frame(raw)
-            else:
-                self._propose_frame(raw)
+            elif (parts := self._propose_frame(raw)) is not None:
+                await parts
             del raw  # It holds up to 4 MiB, and the next frame may come much later.
 
     async def _propose_large_frame(self, raw: bytes) -> None:
@@ -127,10 +139,12 @@ class PublishStream:
         with ExitStack() as undo:
             undo.callback(reservation.release)
             if not self._is_read:
-                self._propose_frame(raw, reservation)
+                if (parts := self._propose_frame(raw, reservation)) is not None:
+                    await parts
                 undo.pop_all()
 
-    def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> None:
+    def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> Awaitable[None] | None:
+        """Propose a frame, or return the work of proposing it in parts, which must end before the next frame."""
         blocker = find_publish_blocker(self._log)
         if blocker is not None:
             raise blocker
@@ -143,27 +157,69 @@ class PublishStream:
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
             )
         first = self._check_numbers(request)
-        content = read_frame(request, memoryview(data)[start:end], first, self._parts)
+        bodies = memoryview(data)[start:end]
+        content = read_frame(request, bodies, first, self._parts)
         frame = _Frame(first, content, len(raw), self._confirmer, reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
-        command = EnqueueFrame(
+        self._last = frame.last
+        self._frames.append(frame)
+        self._frames_bytes += frame.bytes
+        if len(content.rows) > 1 and self._needs_parts(request.producer, content, frame):
+            return self._propose_parts(request, bodies, content, frame)
+        self._multiplexer.publish(self._build_command(request.producer, content, first), frame.on_outcome)
+        return None
+
+    def _needs_parts(self, producer: bytes, content: FrameContent, frame: _Frame) -> bool:
+        machine = self._parts.machine()
+        if machine.version < PartEnqueued.since:
+            return False
+        is_begun = frame.first <= machine.last_sequence(self._call.caller.user, producer) < frame.last
+        return is_begun or not is_light(machine, content)
+
+    async def _propose_parts(
+        self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _Frame
+    ) -> None:
+        """Store a frame part by part. Each waits for the one before, so that the event loop runs in between."""
+        firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
+        rejected: dict[int, PartRejected] = {}  # By `after`. A later reply may repeat or extend one.
+        outcome: Outcome = _NOT_PROPOSED
+        start = 0
+        try:
+            while start < len(content.rows):
+                machine, outcome = self._parts.machine(), _NOT_PROPOSED
+                stored = machine.last_sequence(self._call.caller.user, request.producer)
+                if firsts[start] <= stored < frame.last:  # An earlier stream has got this far, with cuts of its own.
+                    start = bisect_right(firsts, stored + 1) - 1
+                end = find_cut(machine, content, start)
+                part = read_frame(*cut(request, bodies, content.rows, start, end), firsts[start], self._parts)
+                command = self._build_command(request.producer, part, firsts[start], frame.last)
+                reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+                self._multiplexer.publish(command, partial(resolve, reply))
+                outcome, start = await reply, end
+                if isinstance(outcome, Rejected | SyblineError):
+                    break
+                if isinstance(outcome, PartEnqueued):
+                    rejected |= {each.after: each for each in outcome.rejected}
+                    outcome = PartEnqueued(outcome.index, tuple(rejected.values()))
+        finally:
+            frame.on_outcome(outcome)
+
+    def _build_command(self, producer: bytes, content: FrameContent, first: int, part_of: int = 0) -> EnqueueFrame:
+        return EnqueueFrame(
             self._call.caller,
             content.keys,
             tuple(content.runs),
             content.bodies,
-            producer=request.producer,
-            sequence=frame.last,
+            producer=producer,
+            sequence=first + content.messages - 1,
             after=first - 1,
             headers=content.headers,
             sizes=content.own_sizes,
             exchanges=content.exchanges,
             marks=content.marks,
+            part_of=part_of,
         )
-        self._last = frame.last
-        self._frames.append(frame)
-        self._frames_bytes += frame.bytes
-        self._multiplexer.publish(command, frame.on_outcome)
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
@@ -189,8 +245,10 @@ class PublishStream:
                     raise self._error_for(outcome)
                 frame = frames.popleft()
                 self._frames_bytes -= frame.bytes
-                if type(outcome) is PartlyEnqueued:
-                    frame.refused, skips = find_unstored(outcome, frame.first, frame.rows, frame.refused)
+                if type(outcome) is not Enqueued:
+                    frame.refused, skips = find_unstored(
+                        frame.parts_of(outcome), frame.first, frame.rows, frame.refused
+                    )
                     skipped += skips
                 rejected += frame.refused
                 confirmed = frame.last

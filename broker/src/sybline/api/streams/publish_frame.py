@@ -24,7 +24,7 @@ from sybline.state_machine.sizes import OWN_SIZES
 from sybline.util.binary import NUMBERS, column_bytes
 from sybline.v1 import streams_pb2 as pb
 
-_ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.
+ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.
 _key_number = attrgetter("key_number")
 _size_bytes = attrgetter("size_bytes")
 _NO_OPTIONS: Final = RowOptions([], {})
@@ -286,7 +286,7 @@ def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:
     for number, group in groupby(rows, _key_number):
         of_key = list(group)
         messages = sum([row.count for row in of_key])
-        if len(of_key) == 1 or messages >= _ROW_MESSAGES * len(of_key):
+        if len(of_key) == 1 or messages >= ROW_MESSAGES * len(of_key):
             for size, same in groupby(of_key, _size_bytes):
                 runs.append(EnqueueRun(number, sum(row.count for row in same), size))
             continue

@@ -1,7 +1,9 @@
 """Converts the reply to a frame, which is by routing key, to the ranges of messages that were rejected or skipped."""
 
+from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -9,7 +11,7 @@ from sybline import limits
 from sybline.api.error_mapping import rejection_error
 from sybline.api.streams.publish_frame import RejectedMessages
 from sybline.state_machine.commands import EnqueueRun
-from sybline.state_machine.replies import PartlyEnqueued, Reason
+from sybline.state_machine.replies import KeyRejected, PartRejected, Reason
 
 _first = attrgetter("first")
 
@@ -23,33 +25,41 @@ class SkippedMessages(NamedTuple):
 
 
 def find_unstored(
-    reply: PartlyEnqueued, first: int, rows: Sequence[EnqueueRun], invalid: Sequence[RejectedMessages]
+    parts: Iterable[PartRejected], first: int, rows: Sequence[EnqueueRun], invalid: Sequence[RejectedMessages]
 ) -> tuple[list[RejectedMessages], list[SkippedMessages]]:
     """Return all rejected and all skipped messages of a frame, in order.
 
     `first` is the sequence number of the frame's first message. The `invalid` rows were not proposed.
     """
-    proposed: dict[int, list[tuple[int, int]]] = defaultdict(list)  # The ranges of each key.
+    firsts = list(accumulate((row.count for row in rows), initial=first))
     left_out = {each.first for each in invalid}
-    for row in rows:
-        if first not in left_out:
-            proposed[row.key_number].append((first, row.count))
-        first += row.count
-    rejected, stored = list(invalid), {}
-    for key in reply.keys:
+    rejected, skipped = list(invalid), defaultdict[str, list[tuple[int, int]]](list)
+    for part in parts:
+        proposed: dict[int, list[tuple[int, int]]] = defaultdict(list)  # The ranges of each key.
+        for at in range(bisect_right(firsts, part.after), min(bisect_right(firsts, part.sequence), len(rows))):
+            if firsts[at] not in left_out:
+                proposed[rows[at].key_number].append((firsts[at], rows[at].count))
+        _add_unstored(part.keys, proposed, rejected, skipped)
+    skips = [SkippedMessages(*each, queue) for queue, ranges in skipped.items() for each in _join(sorted(ranges))]
+    return sorted(rejected, key=_first), sorted(skips)
+
+
+def _add_unstored(
+    keys: Sequence[KeyRejected],
+    proposed: Mapping[int, list[tuple[int, int]]],
+    rejected: list[RejectedMessages],
+    skipped: Mapping[str, list[tuple[int, int]]],
+) -> None:
+    stored = {}
+    for key in keys:
         if key.refused.reason is not Reason.SKIPPED:
             why, stored[key.key_number] = rejection_error(key.refused), key.stored
             ranges = _cut(proposed[key.key_number], key.stored, limits.BATCH_MESSAGES_MAX)
             rejected += [RejectedMessages(*each, why) for each in ranges]
-    skipped = [
-        SkippedMessages(*each, key.refused.subject)
-        for key in reply.keys
-        if key.refused.reason is Reason.SKIPPED
-        for each in _join(
-            _cut(proposed[key.key_number], key.stored, stored.get(key.key_number, limits.BATCH_MESSAGES_MAX))
-        )
-    ]
-    return sorted(rejected, key=_first), sorted(skipped)
+    for key in keys:
+        if key.refused.reason is Reason.SKIPPED:
+            stop = stored.get(key.key_number, limits.BATCH_MESSAGES_MAX)
+            skipped[key.refused.subject].extend(_join(_cut(proposed[key.key_number], key.stored, stop)))
 
 
 def _cut(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:

@@ -59,8 +59,9 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     exchanges: tuple[str, ...] = ()  # The exchange of each routing key, or empty if all use the default exchange.
     # The marks of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
     marks: tuple[Marks, ...] = ()
+    part_of: int = 0  # If a member has cut the client's frame into parts, the sequence number of the whole (T-10).
     since = 2
-    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
+    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3, "part_of": 4}
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]

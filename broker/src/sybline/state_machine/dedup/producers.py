@@ -10,9 +10,10 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.commands import EnqueueFrame
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.pages import Table
-from sybline.state_machine.replies import AnyReply, Enqueued
+from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartEnqueued, PartRejected
 from sybline.state_machine.versions import Stored
 
 _SEPARATOR: Final = b"\0"  # no user name contains it
@@ -64,12 +65,33 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         rejected = [] if row is None else row.refused
         if not isinstance(reply, Enqueued):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
-        if row is not None:
-            self.rows.renew(name, ProducerRow(sequence, now_ms, rejected))
+        self._put(name, ProducerRow(sequence, now_ms, rejected))
+
+    def remember_part(self, part: EnqueueFrame, keys: tuple[KeyRejected, ...], index: int, now_ms: int) -> PartEnqueued:
+        """Record a part of a frame that is applied now, with its rejections, and return its reply (T-10).
+
+        The parts of a frame share one reply, so a resent frame gets the same rejections however it is cut.
+        """
+        name = _name(part.caller.user, part.producer)
+        row = self.rows.get(name)
+        replies = [] if row is None else row.refused
+        rejected: tuple[PartRejected, ...] = ()
+        if replies and replies[-1][0] == part.part_of and isinstance(earlier := replies[-1][1], PartEnqueued):
+            replies, rejected = replies[:-1], earlier.rejected
+        reply = PartEnqueued(index, _extend(rejected, PartRejected(part.after, part.sequence, keys)))
+        if reply.rejected:
+            replies = [*replies[1 - limits.FRAMES_IN_HAND_MAX :], (part.part_of, reply)]
+        if part.producer:
+            self._put(name, ProducerRow(part.sequence, now_ms, replies))
+        return reply
+
+    def _put(self, name: bytes, row: ProducerRow) -> None:
+        if name in self.rows:
+            self.rows.renew(name, row)
             return
         if len(self.rows) >= limits.PRODUCERS_MAX:
             self.rows.remove(next(iter(self.rows)))
-        self.rows.put(name, ProducerRow(sequence, now_ms, rejected), alone=True)
+        self.rows.put(name, row, alone=True)
 
     def advance(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
         """Record a frame that is stored whole, or return False if it is not the next one of a known producer."""
@@ -91,6 +113,16 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         silent_since = [row.last_ms for row in self.rows.values()]
         assert silent_since == sorted(silent_since)
         assert len(silent_since) <= limits.PRODUCERS_MAX
+
+
+def _extend(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:
+    """Append the rejections of a part. Queues that stay full skip every part, which then needs no more memory."""
+    if not part.keys:
+        return rejected
+    last = rejected[-1] if rejected else None
+    if last and (last.sequence, last.keys) == (part.after, part.keys) and not any(each.stored for each in part.keys):
+        return *rejected[:-1], PartRejected(last.after, part.sequence, part.keys)
+    return *rejected, part
 
 
 def _name(user: str, producer: bytes) -> bytes:

@@ -20,9 +20,9 @@ from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, Partl
 from sybline.state_machine.state import State
 
 _KEYS_NAMED_MAX = 10
-_SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
+SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
 _MARKED_COST: Final = 4
-_COST_BY_OVERFLOW: Final = {"reject": _MARKED_COST, "skip": _MARKED_COST, "drop_oldest": 10}
+_COST_BY_OVERFLOW: Final = {"reject": _MARKED_COST, "skip": _MARKED_COST, "drop_oldest": 25}
 WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_FITS)
 
 
@@ -88,6 +88,9 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if has_key and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
+        if command.part_of:
+            keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
+            return state.producers.remember_part(command, keys, meta.index, state.now_ms)
         if producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply
@@ -117,7 +120,7 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
             steps += state.exchanges.route_steps(exchange, key)
         rejected = check_key(state, command.caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange)
         queues = state.route(exchange, key) or ()
-        runs = sum([1 if own is None else 1 + run.count // _SIZES_PER_RUN for run, own, _, _ in of_key])
+        runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _ in of_key])
         stored_runs += runs * len(queues)
         rejected = rejected or check_run_count(stored_runs)
         if rejected is not None:
