@@ -42,6 +42,10 @@ class Sybline:
         """Kill the leader with SIGKILL, and return without waiting for the next one."""
         self.cluster[asyncio.run(self.cluster.wait_leader())].kill()
 
+    def stop_leader(self) -> None:
+        """Stop the leader with SIGTERM, and wait until it has exited."""
+        self.cluster[asyncio.run(self.cluster.wait_leader())].stop()
+
     def restart_killed(self) -> None:
         """Start the members that are down, wait until all serve, and put a follower first in `urls` again."""
         asyncio.run(self.cluster.restart())

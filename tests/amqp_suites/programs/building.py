@@ -13,14 +13,14 @@ from tests.support.cluster import ROOT
 BUILD_S = 600  # includes the downloads of the first build
 MARK = "// EXAMPLE"
 BUILD_COMMANDS = {
-    "go": ("go", "build", "-o", "page"),
+    "go": ("go", "build", "-o", "bin/", "./..."),
     "java": ("mvn", "-B", "-q", "compile", "dependency:build-classpath", "-Dmdep.outputFile=classpath"),
     "node": ("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts"),
 }
 
 
-def go() -> Command:
-    return [_build("go") / "page"]
+def go(program: str) -> Command:
+    return [_build("go") / "bin" / program]
 
 
 def java(main_class: str, *arguments: str) -> Command:

@@ -38,7 +38,7 @@ def square(task: Task, number: int, due: float | None) -> int:
     return number**2
 
 
-def ping() -> None:
+def ping(app: Celery) -> None:
     """Wait until the worker replies to `inspect ping`."""
     worker, end = f"worker@{events.run_name()}", time.monotonic() + WAIT_S
     while (replies := app.control.inspect([worker], timeout=PING_S).ping()) != {worker: {"ok": "pong"}}:
@@ -47,7 +47,7 @@ def ping() -> None:
 
 
 def main() -> None:
-    ping()
+    ping(app)
     results = {}
     for number in events.numbers():
         events.record("sent", number)
@@ -59,7 +59,7 @@ def main() -> None:
     for number, result in results.items():
         if (value := result.get(timeout=WAIT_S)) != number**2:
             events.record("error", f"task {number} has the result {value!r}")
-    ping()
+    ping(app)
     events.finish()
 
 

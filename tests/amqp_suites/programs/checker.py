@@ -1,4 +1,4 @@
-"""Runs a program while the leader is killed, and checks its events: every confirmed message must be consumed."""
+"""Runs a program while the leader dies or stops, and checks its events: every confirmed message must be consumed."""
 
 import contextlib
 import os
@@ -31,11 +31,17 @@ class Failover(Protocol):
 
     def kill_leader(self) -> None: ...
 
+    def stop_leader(self) -> None: ...
+
+    def restart_killed(self) -> None: ...
+
 
 @dataclass(frozen=True)
 class Program:
     commands: Callable[[str], Sequence[Command]]  # of its processes, given the run's name; may build them first
     at_leader: bool = False  # connects to the member that is killed, so its library must reconnect
+    stops_cleanly: bool = False  # the leader gets SIGTERM instead of SIGKILL
+    needs_restart: bool = False  # knows only one address, so its member is started again
     backlog: int = BACKLOG  # confirmed messages that must be unconsumed at the kill
     environment: dict[str, str] = field(default_factory=dict)
 
@@ -111,11 +117,13 @@ def check(program: Program, broker: Failover, directory: Path, *, deadline_s: fl
             return enough and len(now.unconsumed) >= 2 * program.backlog
 
         wait("the load before the kill", under_load)
-        broker.kill_leader()
+        (broker.stop_leader if program.stops_cleanly else broker.kill_leader)()
         at_kill = read()
         (directory / events.KILLED).touch()
         if at_kill.finished or len(at_kill.unconsumed) < program.backlog:
             raise ProgramError(f"the kill did not happen in mid-run: {at_kill}")
+        if program.needs_restart:
+            broker.restart_killed()
         wait("confirms after the kill", lambda now: len(now.confirmed - at_kill.sent) >= CONFIRMED)
         (directory / events.STOP).touch()
         wait("the end of publishing", lambda now: now.finished)

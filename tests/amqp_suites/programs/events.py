@@ -9,7 +9,7 @@ A program appends lines to the file `events`:
     error TEXT      when it sees something wrong
     finished        after the last confirm; its consumers go on until the checker ends the process
 
-The checker creates the file `killed` after it has killed the leader, and `stop` when publishers should finish.
+The checker creates the file `killed` once the leader is gone, and `stop` when publishers should finish.
 Until the kill, consumers are slower than publishers, so that confirmed messages are in the queue when the leader dies.
 
 The environment has RUN_NAME (a unique name for queues and exchanges), PREFETCH, AMQP_URL (the member to connect to)
@@ -17,12 +17,14 @@ and AMQP_URLS (all members, that one first, separated by spaces).
 """
 
 import itertools
+import logging
 import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 EVENTS, KILLED, STOP = Path("events"), Path("killed"), Path("stop")
+READY = Path("ready")  # for the processes of one program
 PREFETCH = 5
 PUBLISH_INTERVAL_S, SLOW_HANDLER_S = 0.005, 0.25
 
@@ -31,6 +33,17 @@ def record(kind: str, value: object = "") -> None:
     """Append one event. It takes a single write, so the lines of several processes do not mix."""
     with EVENTS.open("a", encoding="utf-8") as file:
         file.write(f"{kind} {value}\n")
+
+
+def record_reconnects(logger: str) -> None:
+    """Record a reconnect whenever kombu or Celery logs one, for which neither has a hook."""
+
+    def watch(line: logging.LogRecord) -> bool:
+        if "Connection to broker lost" in line.getMessage():
+            record("reconnected")
+        return True
+
+    logging.getLogger(logger).addFilter(watch)
 
 
 def numbers() -> Iterator[int]:
@@ -62,3 +75,7 @@ def run_name() -> str:
 
 def url() -> str:
     return os.environ["AMQP_URL"]
+
+
+def urls() -> list[str]:
+    return os.environ["AMQP_URLS"].split()

@@ -11,7 +11,7 @@ from tests.amqp_suites.programs.checker import DEADLINE_S, Command, ProgramError
 
 QUEUE, BODY = "greetings", "hello"
 EXAMPLES: dict[str, Callable[[], Command]] = {
-    "page-go": building.go,
+    "page-go": lambda: building.go("page"),
     "page-java": lambda: building.java("Page"),
     "page-node": lambda: building.node("page.js"),
 }

@@ -1,9 +1,10 @@
-"""Programs on real AMQP libraries and frameworks, each run through a killed leader.
+"""Programs on real AMQP libraries and frameworks, each run through the death or the clean stop of the leader.
 
 `make test-amqp ONLY=programs K=celery` chooses some of them. They need Go, Node with npm, and Java with Maven.
 """
 
 import time
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -24,8 +25,8 @@ def _pika(pattern: str, _: str) -> list[Command]:
     return [_python(f"{PACKAGE}.pika_patterns", pattern)]
 
 
-def _celery(pool: str, name: str) -> list[Command]:
-    app = f"{PACKAGE}.celery_app"
+def _celery(pool: str, name: str, module: str = "celery_app") -> list[Command]:
+    app = f"{PACKAGE}.{module}"
     worker = ("worker", "--pool", pool, "--concurrency", "2", "--hostname", f"worker@{name}")
     return [_python("celery", "--app", app, *worker), _python(app)]
 
@@ -39,7 +40,19 @@ def _java(*arguments: str, at_leader: bool = False, backlog: int = checker.BACKL
     return Program(lambda _: [building.java(*arguments)], at_leader=at_leader, backlog=backlog)
 
 
+# These have default settings, and lose their own member.
+_AT_LEADER = {
+    "celery-defaults": Program(partial(_celery, "prefork", module="celery_defaults")),
+    "java-defaults": _java("JavaClient", "defaults"),
+    "nameko": Program(lambda _: [_python(f"{PACKAGE}.nameko_app", role) for role in ("serve", "call")]),
+    "watermill": Program(lambda _: [building.go("watermill")], needs_restart=True),
+}
 PROGRAMS = {
+    **{
+        f"{name}-{end}": replace(program, at_leader=True, stops_cleanly=end == "stop")
+        for name, program in _AT_LEADER.items()
+        for end in ("death", "stop")
+    },
     **{f"pika-{pattern}": Program(partial(_pika, pattern)) for pattern in PATTERNS},
     "amqplib": Program(lambda _: [building.node("load.js")]),
     "java-client": _java("JavaClient"),

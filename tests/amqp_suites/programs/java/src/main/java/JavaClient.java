@@ -15,7 +15,10 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;
 
-/** RabbitMQ's Java client with asynchronous confirms. Its automatic recovery restores the topology and the consumer. */
+/**
+ * RabbitMQ's Java client with asynchronous confirms. Its automatic recovery restores the topology and the consumer.
+ * With the argument "defaults" it keeps its recovery interval, and has an exclusive consumer and an exclusive queue.
+ */
 public class JavaClient implements RecoveryListener {
   private final ConcurrentSkipListMap<Long, Integer> unconfirmed = new ConcurrentSkipListMap<>();
   private final Channel channel;
@@ -57,13 +60,13 @@ public class JavaClient implements RecoveryListener {
     }
   }
 
-  private static void consume(Channel channel) throws IOException {
+  private static void consume(Channel channel, boolean exclusive) throws IOException {
     channel.exchangeDeclare(Events.NAME, "direct", true);
     channel.queueDeclare(Events.NAME, true, false, false, Map.of("x-queue-type", "quorum"));
     channel.queueBind(Events.NAME, Events.NAME, "order");
     channel.basicQos(Events.PREFETCH);
     channel.basicConsume(
-        Events.NAME,
+        Events.NAME, false, "", false, exclusive, null,
         (tag, delivery) -> {
           Events.work();
           try {
@@ -93,12 +96,17 @@ public class JavaClient implements RecoveryListener {
   public static void main(String[] arguments) throws Exception {
     var factory = new ConnectionFactory();
     factory.setUri(Events.URLS.get(0));
-    factory.setNetworkRecoveryInterval(500);
+    boolean defaults = List.of(arguments).contains("defaults");
+    if (!defaults) factory.setNetworkRecoveryInterval(500);
     Connection connection = factory.newConnection(new InOrder());
-    consume(connection.createChannel());
+    consume(connection.createChannel(), defaults);
+    Channel inbox = connection.createChannel();
+    String own = Events.NAME + ".own";
+    if (defaults) inbox.queueDeclare(own, false, true, false, null);
     var client = new JavaClient(connection);
     for (int id = 0; Events.publishing(); id++) client.publishIfReady(id);
     while (!client.unconfirmed.isEmpty()) Thread.sleep(10); // The checker has the deadline.
+    if (defaults) inbox.queueDeclarePassive(own); // It throws unless the recovery has declared it again.
     Events.record("finished", "");
     Thread.currentThread().join();
   }
