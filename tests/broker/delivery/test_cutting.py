@@ -1,7 +1,5 @@
 """However much a consumer holds, each command that renews, acks or nacks it does a bounded amount of work."""
 
-import asyncio
-
 import pytest
 
 from sybline.delivery import batcher, consumer, consumers, cutting
@@ -48,9 +46,9 @@ async def test_each_range_is_renewed_once_and_few_in_one_command(monkeypatch: py
         await holding(scene, ranges)
     calls = count_by_entry(scene, monkeypatch, "renew")
     scene.log.advance(10)
+    monkeypatch.setattr(consumers, "RENEW_S", 0.01)
     scene.consumers[0]._renew_leases()
-    for _ in range(10):
-        await asyncio.sleep(0)
+    await wait_for(lambda: sum(calls.values()) >= sum(held), what="all are renewed", poll_s=0.001)
     scene.log.advance(10)
     assert sum(calls.values()) == scene.log.machine.queue("q").leased == sum(held)
     assert 1 < min(calls.values()) <= max(calls.values()) <= MOST

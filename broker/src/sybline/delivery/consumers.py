@@ -220,7 +220,7 @@ class Consumers:
                 consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
 
     def _renew_leases(self) -> None:
-        machine, held = self._machine(), []
+        machine, held, renewals = self._machine(), [], []
         for holder, ranges in machine.leases_of_process(self._process):
             if holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last Checkout.
                 self._multiplexer.submit(CloseSession(holder), _leave_to_renewal, weight=ranges)
@@ -229,16 +229,22 @@ class Consumers:
                 self._multiplexer.submit(renew, _leave_to_renewal, RENEW_S)
             elif ranges > BATCH_WEIGHT_MAX and machine.version >= RenewAll.fields_since["end_key"]:
                 consumer = holder.consumer
-                for keys in cut_keys(machine.leased_keys(self._open[consumer].queue, consumer)):
-                    self._begin_renewal(RenewAll(self._process, consumer, consumer, LEASE_MS, *keys))
+                intervals = cut_keys(machine.leased_keys(self._open[consumer].queue, consumer))
+                renewals += [RenewAll(self._process, consumer, consumer, LEASE_MS, *keys) for keys in intervals]
                 held.append((consumer, 0))
             else:
                 held.append((holder.consumer, ranges))
-        for first, last in cut_consumers(sorted(held)):
-            self._begin_renewal(RenewAll(self._process, first, last, LEASE_MS))
+        renewals += [RenewAll(self._process, first, last, LEASE_MS) for first, last in cut_consumers(sorted(held))]
+        self._spread(renewals)
 
-    def _begin_renewal(self, command: RenewAll) -> None:
-        self._multiplexer.begin(command, _leave_to_renewal, RENEW_S)
+    def _spread(self, renewals: list[RenewAll]) -> None:
+        """Propose renewals over half their period, so that the commands of clients are applied between them."""
+        for number, command in enumerate(renewals):
+            begin = partial(self._multiplexer.begin, command, _leave_to_renewal, RENEW_S)
+            if number:
+                asyncio.get_running_loop().call_later(RENEW_S / 2 * number / len(renewals), begin)
+            else:
+                begin()
 
 
 def _leave_to_renewal(_outcome: Outcome) -> None:
