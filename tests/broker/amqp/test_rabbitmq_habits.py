@@ -6,7 +6,7 @@ from sybline import limits
 from sybline.amqp import connection
 from tests.amqp_suites.differential import frames
 from tests.broker.amqp.steps import counts, ending, fill, pass_time, settle, take, until, with_queue
-from tests.support.amqp import CLOSE_FIELDS, END, Amqp
+from tests.support.amqp import CLOSE_FIELDS, END, Amqp, method_frame
 
 
 async def test_frames_after_a_close_are_discarded_until_the_client_hangs_up(member: Amqp) -> None:
@@ -54,10 +54,42 @@ async def test_a_secret_can_be_updated(member: Amqp) -> None:
 
 
 async def test_qos_does_not_overtake_a_rejected_publish(member: Amqp) -> None:
+    await member.api.add_user("worker", "CONSUMER")
+    channel = await member.channel("worker")
+    channel.publish("q")
+    assert ending(await channel.ask("basic.qos")) == ("channel", 403)
+
+
+async def test_a_publish_to_an_internal_exchange_fails_before_its_commit(member: Amqp) -> None:
     channel = await member.channel()
     await channel.call("exchange.declare", exchange="hidden", internal=True)
+    await channel.call("tx.select")
     channel.publish("", exchange="hidden")
-    assert ending(await channel.ask("basic.qos")) == ("channel", 403)
+    assert ending(await channel.ask("tx.rollback")) == ("channel", 403)
+
+
+async def test_line_breaks_are_stripped_from_names(member: Amqp) -> None:
+    channel = await member.channel()
+    assert (await channel.call("queue.declare", queue="\nq\r\n"))["queue"] == "q"
+    await channel.call("exchange.declare", exchange="x\n")
+    await channel.call("queue.bind", queue="q\n", exchange="x\r", routing_key="k")
+    channel.publish("k", b"1", exchange="x")
+    assert (await channel.call("queue.delete", queue="q\n"))["message_count"] == 1
+
+
+async def test_a_lock_and_a_reserved_name_are_reported_before_an_invalid_argument(member: Amqp) -> None:
+    channel, invalid = await with_queue(member), {"x-max-length": -1, "alternate-exchange": 1}
+    assert ending(await channel.ask("queue.declare", queue="q", exclusive=True, arguments=invalid)) == ("channel", 405)
+    channel = await member.channel()
+    assert ending(await channel.ask("exchange.declare", exchange="amq.mine", arguments=invalid)) == ("channel", 403)
+
+
+async def test_a_close_that_crosses_the_members_own_gets_its_reply(member: Amqp) -> None:
+    client = await member.connect()
+    client.write(method_frame(9, "tx.select") + method_frame(0, "connection.close", **CLOSE_FIELDS))
+    assert ending(await client.wait_for_end()) == ("connection", 504)
+    client.ended = None
+    assert (await client.control.receive()).name == "connection.closeok"
 
 
 async def test_the_prefetch_of_py_amqp_counts_for_each_consumer(member: Amqp) -> None:

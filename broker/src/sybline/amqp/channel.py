@@ -18,6 +18,7 @@ from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client, wait_for_cluster
 from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
+from sybline.amqp.names import strip_line_breaks
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.queues import QueueMethods
 from sybline.amqp.receiving import ReceivingMethods
@@ -96,7 +97,7 @@ class AmqpChannel:
                 ids = NO_METHOD
                 raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method, got a frame of type {kind}")
             elif (ids := payload[:ID_BYTES]) == _PUBLISH_IDS:
-                if content.begin(payload) and not exchanges.is_known(self._client, content.target.method.exchange):
+                if content.begin(payload) and not exchanges.is_public(self._client, content.target.method.exchange):
                     self._start(self._serve(content.target.method))
             elif ids == _ACK_IDS and len(payload) == _ACK.size:
                 _, tag, bits = _ACK.unpack(payload)
@@ -117,7 +118,7 @@ class AmqpChannel:
         elif isinstance(method, methods.ChannelOpen):
             raise AmqpError(ReplyCode.CHANNEL_ERROR, "second 'channel.open' seen")
         elif type(method) in self._handlers:
-            self._start(self._serve(method))
+            self._start(self._serve(strip_line_breaks(method)))
         elif not isinstance(method, methods.BasicCancelOk | methods.ChannelCloseOk):  # These may reply to ours.
             raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not allowed on a channel")
 

@@ -57,6 +57,7 @@ class AmqpConnection:
         self._ending: asyncio.Task[None] | None = None
         self._failure: methods.ConnectionClose | None = None
         self._has_session = False
+        self._closes_crossed = False  # The client has sent a close of its own, and waits for the reply.
         self._is_lingering = False  # The client has its close-ok, and gets nothing more.
         self._peer_closed = asyncio.Event()  # The client has sent close or close-ok, or has gone.
         self._touched: set[AmqpChannel] = set()  # The channels that had frames in this read.
@@ -75,6 +76,7 @@ class AmqpConnection:
         elif self._ending is None:
             self.route_frame(kind, number, payload)
         elif (kind, number) == (METHOD_FRAME, 0) and payload[:ID_BYTES] in (_CLOSE_IDS, _CLOSE_OK_IDS):
+            self._closes_crossed |= payload[:ID_BYTES] == _CLOSE_IDS
             self._peer_closed.set()
 
     def route_frame(self, kind: int, number: int, payload: bytes) -> None:
@@ -255,6 +257,8 @@ class AmqpConnection:
         if failure.reply_code != ReplyCode.ACCESS_REFUSED or self.client.supports("authentication_failure_close"):
             self.client.send(0, failure)
             await _wait_at_most(self._peer_closed, CLOSE_S)
+            if self._closes_crossed:
+                self.client.send(0, methods.ConnectionCloseOk())
         await self._hang_up()
 
     async def _finish_work(self, within_s: float) -> bool:

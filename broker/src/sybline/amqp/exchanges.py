@@ -38,26 +38,30 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
             if not method.passive:
                 _compare(client, found, method)
             return methods.ExchangeDeclareOk()
-        command = _build_declaration(client, method)
         check_not_reserved("exchange", name)
-        reply = await client.propose(command)
+        reply = await client.propose(_build_declaration(client, method))
         if reply == Done():
             return methods.ExchangeDeclareOk()
         if isinstance(reply, Rejected) and reply.reason is not Reason.EXCHANGE_EXISTS:
             raise client.error(reply)
 
 
-def is_known(client: Client, name: str) -> bool:
-    """Return whether the local state has an exchange."""
-    return name in _DEFAULTS or client.machine().declared_exchange(name) is not None
+def is_public(client: Client, name: str) -> bool:
+    """Return whether the local state has an exchange, and it is not internal."""
+    if name in _DEFAULTS:
+        return True
+    found = client.machine().declared_exchange(name)
+    return found is not None and not found.traits.is_internal
 
 
 async def check_destination(client: Client, method: methods.BasicPublish) -> None:
-    """Fail a publish to a missing exchange before it is batched, so that the channel's later ones are not stored."""
+    """Fail a publish to a missing or internal exchange at once, so that the channel's later ones are not stored."""
     await client.catch_up()
     client.check_permission(Action.SUBMIT_BATCHED_MESSAGES, destination_entity(method.exchange, method.routing_key))
-    if not is_known(client, method.exchange):
-        raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
+    if not is_public(client, method.exchange):
+        is_missing = client.machine().declared_exchange(method.exchange) is None
+        reason = Reason.EXCHANGE_NOT_FOUND if is_missing else Reason.EXCHANGE_INTERNAL
+        raise client.error(Rejected(reason, method.exchange))
 
 
 def _check_visible(client: Client, name: str) -> None:

@@ -3,12 +3,32 @@
 import secrets
 from typing import Final
 
+from msgspec import structs
+
 from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
+from sybline.amqp_codec import methods
 from sybline.api.errors import quote
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 
 _RESERVED_PREFIX: Final = "amq."
 _STORED: Final = {"": BY_QUEUE_NAME, ROUTING_KEYS_ALIAS: ""}
+_STRIPPED_FIELDS: Final[dict[type[methods.AmqpMethod], tuple[str, ...]]] = {
+    methods.QueueDeclare: ("queue",),
+    methods.QueueDelete: ("queue",),
+    methods.QueueBind: ("queue", "exchange"),
+    methods.QueueUnbind: ("queue", "exchange"),
+    methods.ExchangeDeclare: ("exchange",),
+    methods.ExchangeDelete: ("exchange",),
+    methods.ExchangeBind: ("destination", "source"),
+    methods.ExchangeUnbind: ("destination", "source"),
+}
+
+
+def strip_line_breaks(method: methods.AmqpMethod) -> methods.AmqpMethod:
+    """Remove CR and LF from the names in a method, in the same methods as RabbitMQ does."""
+    fields = _STRIPPED_FIELDS.get(type(method), ())
+    names = {each: getattr(method, each).replace("\r", "").replace("\n", "") for each in fields}
+    return structs.replace(method, **names) if names else method
 
 
 def stored_exchange(name: str) -> str:

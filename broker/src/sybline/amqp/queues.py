@@ -144,9 +144,9 @@ class QueueMethods:
             raise self._client.error(forbidden(Action.CREATE_QUEUE, name))
 
     def _compare(self, queue: QueueStats, declaration: bytes, method: methods.QueueDeclare) -> None:
-        subject, options = self._client.describe("queue", queue.name), self._read_options(queue.name, method)
         if method.exclusive != queue.policy.exclusive:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
+        subject, options = self._client.describe("queue", queue.name), self._read_options(queue.name, method)
         if declaration:
             received = _compared_values(method)
             if method.exclusive:  # It ends with its connection either way.
