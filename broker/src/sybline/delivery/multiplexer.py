@@ -11,7 +11,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.delivery.batcher import Batcher, OnOutcome, Outcome, forward
+from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward
 from sybline.delivery.scheduler import LeaseScheduler, ready_runs
 from sybline.errors import SyblineError
 from sybline.replication.interface import Add, ReplicatedLog
@@ -26,6 +26,7 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
+    EnqueuePart,
     Nack,
 )
 from sybline.state_machine.machine import StateMachine
@@ -78,7 +79,9 @@ class Multiplexer:
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
-        if type(command) is EnqueueFrame:
+        if isinstance(command, EnqueueFrame):
+            if type(command) is EnqueuePart:
+                size += BATCH_BYTES_MAX  # It gets an entry of its own.
             size += len(command.sizes) + sum(map(len, command.headers.sets))
             if command.exchanges or command.marks:
                 weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)

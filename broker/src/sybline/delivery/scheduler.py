@@ -43,7 +43,7 @@ def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
         IndexError: the command is malformed.
     """
     keys = command.routing_keys
-    if type(command) is not EnqueueFrame or not (command.exchanges or command.marks):
+    if not isinstance(command, EnqueueFrame) or not (command.exchanges or command.marks):
         return [((keys[run.key_number], ""), run.count) for run in command.runs]
     exchanges = exchanges_of(command)
     return [

@@ -11,7 +11,15 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine.access import authenticate
-from sybline.state_machine.commands import AnyCommand, ConsumerBatch, Enqueue, EnqueueBatch, EnqueueFrame, EnqueueRun
+from sybline.state_machine.commands import (
+    AnyCommand,
+    ConsumerBatch,
+    Enqueue,
+    EnqueueBatch,
+    EnqueueFrame,
+    EnqueuePart,
+    EnqueueRun,
+)
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
 from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.meta import Decision, Meta
@@ -64,9 +72,14 @@ def store_if_plain(state: State, meta: Meta, command: AnyCommand) -> Enqueued | 
 
 def _plain_count(command: Enqueue) -> int:
     """Return the number of messages if the publish is one well-formed run without special rules, or else 0."""
-    if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
+    if (
+        len(command.runs) != 1
+        or len(command.routing_keys) != 1
+        or command.idempotency_key
+        or type(command) is EnqueuePart
+    ):
         return 0
-    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.part_of or command.exchanges[1:]):
+    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges[1:]):
         return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)

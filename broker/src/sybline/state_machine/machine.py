@@ -46,6 +46,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ConsumerBatch: partial(batches.decide_consumer_batch, execute=_execute),
     commands.Enqueue: publishing.decide_enqueue,
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
+    commands.EnqueuePart: publishing.decide_enqueue_frame,
     commands.Checkout: login.decide_checkout,
     commands.Renew: login.decide_renew,
     commands.RenewAll: leasing.decide_renew_all,

@@ -8,7 +8,7 @@ frames or bytes are unconfirmed, a large frame waits for memory (Z-7), or the pa
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import accumulate
@@ -30,7 +30,7 @@ from sybline.api.validation import invalid
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import Multiplexer, resolve
 from sybline.errors import SyblineError
-from sybline.state_machine.commands import EnqueueFrame
+from sybline.state_machine.commands import EnqueueFrame, EnqueuePart
 from sybline.state_machine.replies import Enqueued, PartEnqueued, PartlyEnqueued, PartRejected, Reason, Rejected
 from sybline.util.binary import encode_varint
 from sybline.util.large_field import LargeField
@@ -172,7 +172,7 @@ class PublishStream:
 
     def _needs_parts(self, producer: bytes, content: FrameContent, frame: _Frame) -> bool:
         machine = self._parts.machine()
-        if machine.version < PartEnqueued.since:
+        if machine.version < EnqueuePart.since:
             return False
         is_begun = frame.first <= machine.last_sequence(self._call.caller.user, producer) < frame.last
         return is_begun or not is_light(machine, content)
@@ -184,7 +184,7 @@ class PublishStream:
         firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
         rejected: dict[int, PartRejected] = {}  # By `after`. A later reply may repeat or extend one.
         outcome: Outcome = _NOT_PROPOSED
-        start = 0
+        start, kind = 0, partial(EnqueuePart, part_of=frame.last)
         try:
             while start < len(content.rows):
                 machine, outcome = self._parts.machine(), _NOT_PROPOSED
@@ -193,7 +193,7 @@ class PublishStream:
                     start = bisect_right(firsts, stored + 1) - 1
                 end = find_cut(machine, content, start)
                 part = read_frame(*cut(request, bodies, content.rows, start, end), firsts[start], self._parts)
-                command = self._build_command(request.producer, part, firsts[start], frame.last)
+                command = self._build_command(request.producer, part, firsts[start], kind)
                 reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
                 self._multiplexer.publish(command, partial(resolve, reply))
                 outcome, start = await reply, end
@@ -205,8 +205,10 @@ class PublishStream:
         finally:
             frame.on_outcome(outcome)
 
-    def _build_command(self, producer: bytes, content: FrameContent, first: int, part_of: int = 0) -> EnqueueFrame:
-        return EnqueueFrame(
+    def _build_command(
+        self, producer: bytes, content: FrameContent, first: int, kind: Callable[..., EnqueueFrame] = EnqueueFrame
+    ) -> EnqueueFrame:
+        return kind(
             self._call.caller,
             content.keys,
             tuple(content.runs),
@@ -218,7 +220,6 @@ class PublishStream:
             sizes=content.own_sizes,
             exchanges=content.exchanges,
             marks=content.marks,
-            part_of=part_of,
         )
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:

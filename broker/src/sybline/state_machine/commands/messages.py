@@ -1,4 +1,4 @@
-"""Commands that publish, lease and ack messages. Their tags are 1 to 15."""
+"""Commands that publish, lease and ack messages. Their tags are 1 to 15, and from 96 on."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -59,12 +59,19 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     exchanges: tuple[str, ...] = ()  # The exchange of each routing key, or empty if all use the default exchange.
     # The marks of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
     marks: tuple[Marks, ...] = ()
-    part_of: int = 0  # If a member has cut the client's frame into parts, the sequence number of the whole (T-10).
     since = 2
-    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3, "part_of": 4}
+    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]
+
+
+class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
+    """Publish a part of a frame that a member has cut (T-10). It is never in a batch."""
+
+    part_of: int = 0  # The sequence number of the whole frame.
+    since = 4
+    fields_since: ClassVar = {}
 
 
 def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:
@@ -191,6 +198,7 @@ class Tick(Command, frozen=True, tag=6):
 MessageCommand: TypeAlias = (
     Enqueue
     | EnqueueFrame
+    | EnqueuePart
     | Checkout
     | Renew
     | RenewAll

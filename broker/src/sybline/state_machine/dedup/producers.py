@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.commands import EnqueueFrame
+from sybline.state_machine.commands import EnqueuePart
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.pages import Table
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartEnqueued, PartRejected
@@ -67,7 +67,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
         self._put(name, ProducerRow(sequence, now_ms, rejected))
 
-    def remember_part(self, part: EnqueueFrame, keys: tuple[KeyRejected, ...], index: int, now_ms: int) -> PartEnqueued:
+    def remember_part(self, part: EnqueuePart, keys: tuple[KeyRejected, ...], index: int, now_ms: int) -> PartEnqueued:
         """Record a part of a frame that is applied now, with its rejections, and return its reply (T-10).
 
         The parts of a frame share one reply, so a resent frame gets the same rejections however it is cut.

@@ -10,7 +10,7 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine.access import authenticate, authorise, authorise_publish, forbidden, may_produce
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame
+from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.queues import overflow
 from sybline.state_machine.queues.overflow import NO_LOAD, Load
@@ -28,7 +28,7 @@ WITHOUT_ROOM = (Reason.QUEUE_FULL, Reason.QUEUE_BYTES_FULL, Reason.BATCH_NEVER_F
 
 def action_of(command: Enqueue) -> Action:
     """Return the permission that a publish needs."""
-    is_batch = command.batch or type(command) is EnqueueFrame
+    is_batch = command.batch or isinstance(command, EnqueueFrame)
     return Action.SUBMIT_BATCHED_MESSAGES if is_batch else Action.SUBMIT_MESSAGE
 
 
@@ -88,7 +88,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if has_key and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
-        if command.part_of:
+        if isinstance(command, EnqueuePart):
             keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
             return state.producers.remember_part(command, keys, meta.index, state.now_ms)
         if producer:
