@@ -6,16 +6,19 @@ from collections.abc import Callable
 import grpc
 import pytest
 
+import sybline
 from sybline.state_machine import versions
 from sybline.v1 import admin_pb2, admin_pb2_grpc
+from tests.chaos import feature_topology
+from tests.chaos.feature_load import FeatureLoad
 from tests.support.channels import open_channel
 from tests.support.checker import check
 from tests.support.client import Client
-from tests.support.cluster import CHANNEL_OPTIONS, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.releases import FIRST, SECOND, THIS, Release, StoredState, installed, stored_state
+from tests.support.releases import FIRST, SECOND, THIRD, THIS, Release, StoredState, installed, stored_state
 from tests.support.streams import frame, publish_frame, routed_frame, stream
-from tests.support.waiting import wait_for, wait_until
+from tests.support.waiting import HANG_S, wait_for, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
 SEED = 18
@@ -115,6 +118,47 @@ async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluste
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
     await refuses_to_go_back(cluster, second)
+
+
+async def test_members_of_the_third_release_agree_while_all_delivery_features_are_in_use(
+    own_cluster: Callable[..., Cluster],
+) -> None:
+    third = await asyncio.to_thread(installed, THIRD)
+    cluster = own_cluster()
+    cluster[1].program = third.program
+    await cluster.start_and_wait()
+
+    async def has_features() -> bool:
+        return (await membership(cluster, 2)).state_version == 3
+
+    await wait_until(has_features, what="state version 3")
+    login = {"username": ADMIN, "password": ADMIN_PASSWORD, "timeout": HANG_S}
+    async with (
+        sybline.connect(cluster[2].address, **login) as publishing,
+        sybline.connect(cluster[1].address, **login) as consuming,
+    ):
+        await feature_topology.declare(publishing)
+        load = FeatureLoad(publishing, consuming, SEED)
+        async with asyncio.TaskGroup() as workers:
+            consumers = [workers.create_task(each) for each in load.consumers()]
+            publishers = [workers.create_task(each) for each in load.publishers()]
+            async with asyncio.timeout(HANG_S):
+                while not load.activity["dead letters, expired"] or load.confirmed < 300:
+                    # Several streams at once make the new member batch their frames.
+                    await asyncio.gather(*(publish_on_own_stream(publishing) for _ in range(5)))
+                    assert cluster[1].is_running, cluster.log_tails()
+            load.stop_publishing()
+            await asyncio.wait(publishers)
+            for task in consumers:
+                task.cancel()
+    mixed = await states(cluster, {1: third, 2: THIS, 3: THIS})
+    assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
+    assert {state.version for state in mixed.values()} == {3}
+
+
+async def publish_on_own_stream(broker: sybline.Broker) -> None:
+    async with broker.publisher() as publisher:
+        await publisher.send("unrouted", b"batched", ttl=60)
 
 
 async def test_no_member_ignores_a_publish_option_beside_the_second_release(
