@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Final, Literal, TypeAlias
 
+from sybline.util.choices import to_choice
+
 ExchangeKind: TypeAlias = Literal["direct", "fanout", "topic"]
 KINDS: Final[tuple[ExchangeKind, ...]] = ("direct", "fanout", "topic")  # In the order of the protobuf enum.
 # This exchange leads to the queue that the routing key names, as AMQP's default exchange does (R-9).
@@ -18,6 +20,7 @@ def kind_to_proto(kind: str) -> str:
     Raises:
         ValueError: there is no such kind.
     """
+    kind = to_choice(kind, KINDS)
     if kind not in KINDS:
         raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
     return f"EXCHANGE_KIND_{kind.upper()}"

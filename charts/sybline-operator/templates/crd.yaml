@@ -1237,7 +1237,7 @@ spec:
                     What a full queue does. reject fails the publish, skip lets only this queue miss the message, and
                     drop_oldest drops the oldest ready messages. Defaults to reject.
                   type: string
-                  enum: [reject, skip, drop_oldest]
+                  enum: [reject, skip, drop_oldest, drop-oldest]
                 limitsExcludeUnacked: &excludeUnacked
                   description: Does not count unacked messages toward maxMessages and maxBytes. Defaults to false.
                   type: boolean
@@ -1247,7 +1247,7 @@ spec:
                     applies to later messages. By default, messages do not expire.
                   type: string
                   maxLength: 32
-                  pattern: ^(0|([0-9]{1,15}(ms|s|m|h|d))+)$
+                  pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
                 maxPriority:
                   description: Highest priority level. Defaults to 0, which means no priorities. It cannot be changed.
                   type: integer
@@ -1258,7 +1258,7 @@ spec:
                   description: Backoff after the first failed attempt, such as 5s; at most 30d. By default, there is none.
                 retryDelayMax: &retryDelayMax
                   <<: *duration
-                  description: Longest backoff, from retryDelay to 30d. Defaults to 1h.
+                  description: Longest backoff, from retryDelay to 30d. Defaults to 1h, or to a longer retryDelay.
                 retryFactor: &retryFactor
                   description: Multiplies the backoff after each further failed attempt. Defaults to 2.
                   type: integer
@@ -1309,7 +1309,7 @@ spec:
                         What a full dead-letter queue does. With reject, the default, dead letters stay in their queue
                         until there is room. drop_oldest deletes the oldest ones.
                       type: string
-                      enum: [reject, drop_oldest]
+                      enum: [reject, drop_oldest, drop-oldest]
                     limitsExcludeUnacked: *excludeUnacked
                     messageTtl: {<<: *duration, description: Time until a dead letter expires. By default it never does.}
                     retryDelay: *retryDelay

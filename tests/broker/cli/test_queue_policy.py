@@ -95,7 +95,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
         ({"dead_letter_routing_key": "a\tb"}, "dead_letter_routing_key must not contain control"),
         ({"dead_letter_exchange": "x", "dead_letters": True}, "dead_letter_exchange cannot be set on a queue that has"),
         ({"auto_delete": True, "overflow": "reject"}, "overflow must be skip or drop_oldest"),
-        ({"retry_delay_ms": 3_600_001}, "retry_delay_max_ms must be at least retry_delay_ms"),
+        ({"retry_delay_ms": "2h", "retry_delay_max_ms": "1h"}, "retry_delay_max_ms must be at least retry_delay_ms"),
     ]
     for options, text in cases:
         with pytest.raises((ValueError, sybline.BrokerError), match=text):
@@ -106,7 +106,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
 async def test_a_change_is_checked_against_the_options_that_stay(api: Api, broker: sybline.Broker) -> None:
     await broker.create_queue("q", retry_delay_ms=5_000, dead_letters=True)
     cases: list[tuple[str, dict[str, Any], str]] = [
-        ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5000"),
+        ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5s"),
         ("q", {"dead_letter_routing_key": "k"}, "has its own dead-letter queue"),
         ("q", {"exclusive": True}, "the option 'exclusive' of queue 'q' is fixed"),
         ("q", {}, "at least one option"),
@@ -184,9 +184,9 @@ async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.
     assert (await typed("queues update q"))[0] == 2
 
 
-def test_a_duration_needs_a_unit_and_its_range(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_duration_must_be_in_its_range(capsys: pytest.CaptureFixture[str]) -> None:
     parser = build_parser()
-    for text in ("30", "10ms", "1.5s"):
+    for text in ("soon", "10ms", "4000d"):
         with pytest.raises(SystemExit):
             parser.parse_args(["queues", "create", "q", "--message-ttl", text])
         assert "allowed: 0, or a duration such as 30s or 5m, from 50ms to 3650d" in capsys.readouterr().err

@@ -118,7 +118,7 @@ async def test_a_message_that_is_given_back_for_later_comes_then_and_holds_up_no
         await broker.publish("q", body)
     async with broker.consume("q", prefetch=4) as consumer:
         first, second, third = [await anext(consumer) for _ in range(3)]
-        with pytest.raises(ValueError, match="delay must be from 0 to 604800, not -1"):
+        with pytest.raises(ValueError, match="delay must be from 0 to 604800 seconds"):
             first.give_back(after_s=-1)
         for message, after_s in ((third, 3), (first, 3), (second, 5)):
             message.give_back(after_s=after_s)

@@ -53,7 +53,7 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> Frames:
         ({"delay": -1}, ValueError, r"delay must be from 0 to 2592000 seconds \(30 days\), not -1"),
         ({"delay": timedelta(days=31)}, ValueError, "delay must be from 0 to 2592000"),
         ({"delay": math.nan}, ValueError, "delay must be from 0"),
-        ({"delay": "5"}, TypeError, "delay must be a number of seconds or a timedelta, not str"),
+        ({"delay": "5"}, TypeError, "delay must be a number of seconds or a timedelta, or have a unit"),
         ({"ttl": 0}, ValueError, "ttl must be more than 0 and at most 315360000"),
         ({"ttl": math.inf}, ValueError, "ttl must be more than 0"),
         ({"deliver_at": datetime.fromisoformat("2030-01-01")}, ValueError, "deliver_at must have a time zone"),

@@ -38,7 +38,10 @@ async def test_a_message_keeps_its_options_through_a_delay_and_a_dead_lettering(
     log.apply(AddBinding(site.api.admin, "events", "", "orders"))
     options = {"routing_key": "a.b", "exchange": "events", "priority": 3, "group": "g"}
     headers = {"texts": {"trace": "1"}, "data": {}}
-    assert (await publish(site, headers=headers, delay_ms=5_000, **options)).data == {"skipped_queues": []}
+    assert (await publish(site, headers=headers, delay_ms=5_000, **options)).data == {
+        "skipped_queues": [],
+        "warnings": [],
+    }
     assert await fetch(site) == []
     log.advance(5)
     [message] = await fetch(site)

@@ -35,7 +35,7 @@ def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
         elif isinstance(option, Number):
             assert (schema["minimum"], schema.get("maximum", option.maximum)) == (option.minimum, option.maximum)
         elif isinstance(option, OneOf):
-            assert tuple(schema["enum"]) == option.choices
+            assert set(map(option.read, schema["enum"])) == set(option.choices)
         assert not isinstance(option, Limit) or option.setting in schema["description"]
 
 

@@ -181,7 +181,7 @@ async def test_options_that_cannot_apply_are_reported(world: World) -> None:
     world.by_hand(DeclareQueue(world.api.admin, "shop.taken", "shop.taken", 5, -1, False, policy=exclusive))
     paths = (
         world.queue("short", messageTtl="1ms"),
-        world.queue("slow", retryDelay="2h"),
+        world.queue("slow", retryDelay="2h", retryDelayMax="1h"),
         world.queue("leaky", deadLetterRoutingKey="billing.paid"),
         world.queue("taken"),
     )

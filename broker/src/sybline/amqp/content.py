@@ -9,6 +9,7 @@ from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.misspellings import DELAY_MISSPELLINGS, warn_of_delay_header
 from sybline.amqp.names import check_text, stored_exchange
 from sybline.amqp_codec.arguments import DELAY, delay_ms
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
@@ -169,6 +170,8 @@ class ContentReader:
 def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
     if headers.get("CC") or headers.get("BCC"):
         raise precondition_failed("the headers CC and BCC are not supported; publish once for each routing key")
+    if not DELAY_MISSPELLINGS.isdisjoint(headers):
+        warn_of_delay_header()
     marks = Marks(
         delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,

@@ -12,6 +12,7 @@ from sybline.amqp.context import Client
 from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.locks import outwait_owner
+from sybline.amqp.misspellings import warn_of_arguments
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
 from sybline.api.admin.visibility import sees_queue, uses_messages
@@ -81,6 +82,7 @@ class QueueMethods:
                 return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready, consumers)
             reply = await self._client.propose(self._build_declaration(name, method))
             if reply == Done():
+                warn_of_arguments(name, method.arguments)
                 return methods.QueueDeclareOk(name, 0, 0)
             if isinstance(reply, Rejected) and reply.reason is not Reason.QUEUE_EXISTS:
                 raise self._client.error(reply)

@@ -96,7 +96,7 @@ def change_policy(requested: QueueOptions, queue: QueueStats) -> QueuePolicy | N
     """
     if queue.owner or not queue.keys:  # Only a dead-letter queue can be without routing keys.
         check_dead_letter_queue(requested)
-    wanted = requested.with_defaults(read_options(queue))
+    wanted = requested.with_defaults(read_options(queue)).fit_backoff(requested)
     for each in POLICY_FIELDS:
         if each.is_fixed and getattr(wanted, each.name) != getattr(queue.policy, each.name):
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (each.name,)))

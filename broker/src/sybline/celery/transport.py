@@ -18,6 +18,7 @@ from sybline.client import environment
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
+from sybline.util.durations import to_seconds
 
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
 EXPIRY_GRACE_S: Final = 86_400.0  # Celery's default `result_expires`.
@@ -71,7 +72,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
             _positive(options, "queue_size", 0, (int,)) if "queue_size" in options else None
         )
         grace_s = (
-            0 if options.get("expiry_grace") == 0 else _positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
+            0
+            if to_seconds(options.get("expiry_grace")) == 0
+            else _positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
         )
         self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
         tls = _load_tls(self.client.ssl)
@@ -103,6 +106,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
 
 def _positive(options: dict[str, Any], name: str, default: float, types: tuple[type, ...]) -> Any:
     value: Any = options.get(name, default)
+    if float in types:
+        value = to_seconds(value)
     if type(value) not in types or not 0 < value < float("inf"):
         wanted = "number" if float in types else "integer"
         raise ValueError(f"broker_transport_options: {name} must be a positive {wanted}, not {value!r}")

@@ -11,12 +11,15 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
+from sybline.util.choices import to_choice
+from sybline.util.durations import parse_seconds
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:  # `--help` must not import the settings
     from sybline.config import Loaded
 
 _DAY_S: Final = 86_400
+_LOOKS_LIKE_MS: Final = 1_000
 _DIGITS_MAX: Final = 20
 _FIELD_MAX: Final = (1 << 64) - 1  # the largest number in a call
 _HIDDEN: Final = "***"
@@ -74,16 +77,25 @@ def seconds(text: str) -> float:
     """Parse a positive duration of at most one day.
 
     Raises:
-        argparse.ArgumentTypeError: the text is not a number in that range.
+        argparse.ArgumentTypeError: the text is not a duration in that range.
     """
-    try:
-        parsed = float(text)
-    except ValueError:
-        parsed = 0.0
+    parsed = parse_seconds(text) or 0.0
     if not 0 < parsed <= _DAY_S:
-        allowed = f"seconds, more than 0 and at most {_DAY_S}"
+        allowed = f"seconds, more than 0 and at most {_DAY_S}, or a duration such as 500ms or 5min"
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {allowed}")
     return parsed
+
+
+def warn_of_missing_unit(text: str) -> None:
+    """Warn of a large number of seconds, which someone who knows RabbitMQ's options has meant as milliseconds."""
+    number = trim(text)
+    if number.isascii() and number.isdecimal() and int(number) >= _LOOKS_LIKE_MS:
+        print_lines([f"{number} has no unit, so it is seconds; for milliseconds, write {number}ms"], kind="warning: ")
+
+
+def one_of(choices: Sequence[str]) -> dict[str, Any]:
+    """Return the arguments of `add_argument` for an enumeration."""
+    return {"choices": choices, "type": lambda text: to_choice(text, choices)}
 
 
 # --- commands ---

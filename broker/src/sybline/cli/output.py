@@ -10,7 +10,7 @@ from argparse import Namespace
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from sybline.cli.arguments import seconds
+from sybline.cli.arguments import one_of, seconds
 from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def add_output_arguments(
     parser: Any, *, may_watch: bool, has_json_flag: bool = False, outputs: Sequence[str] = OUTPUTS
 ) -> None:
     """Add --output, and optionally --watch for read-only commands and --json for the commands of 0.1.0."""
-    parser.add_argument("--output", choices=outputs, default=outputs[0], help="output format (default: %(default)s)")
+    parser.add_argument("--output", **one_of(outputs), default=outputs[0], help="output format (default: %(default)s)")
     if has_json_flag:
         parser.add_argument(
             "--json",

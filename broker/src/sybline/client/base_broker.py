@@ -24,6 +24,7 @@ from sybline.client.publish_options import DEFAULT_OPTIONS, PublishKeywords, rea
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
+from sybline.client.status import log
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout, wait_limit_s
 from sybline.queue_options import QueueKeywords, QueueOptions
@@ -218,7 +219,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """Create a queue. It is not an error if the queue exists with the options that you specify.
 
         A limit that you leave out has the cluster's default: the settings `queues.messages`, `queues.bytes` and
-        `queues.deliveries`. With `dead_letters`, `max_attempts` is 1 if the cluster has no default for it.
+        `queues.deliveries`. With `dead_letters`, `max_attempts` is 1 if the cluster has no default for it. An option
+        in milliseconds also takes a timedelta, or a text such as `"30s"`.
 
         Args:
             name: The name of the queue.
@@ -253,8 +255,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             BrokerError: with the reason `QUEUE_EXISTS` if the queue exists with other options, `INVALID_ARGUMENT` if
                 options conflict, or `MEMBERS_TOO_OLD` if an option needs all members upgraded.
         """
-        requested = QueueOptions(**compat.rename_queue_options(options, dead_letters=dead_letters))
-        requested.check()
+        requested = QueueOptions.read(compat.rename_queue_options(options, dead_letters=dead_letters))
         await declare_queue(self._calls_within(timeout), name, key or name, requested, dead_letters=dead_letters)
 
     async def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
@@ -271,8 +272,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             ValueError: no option is given, or one is out of range.
             BrokerError: with the reason `QUEUE_NOT_FOUND`, `OPTION_FIXED`, `INVALID_ARGUMENT` or `MEMBERS_TOO_OLD`.
         """
-        requested = QueueOptions(**options)
-        requested.check()
+        requested = QueueOptions.read(options)
         if not requested.specified():
             raise ValueError("update_queue() needs at least one option to change")
         await update_queue(self._calls_within(timeout), name, requested)
@@ -282,11 +282,14 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + self._timeout_s(timeout)
 
-        def call(method: str, request: object) -> Awaitable[Any]:
+        async def call(method: str, request: Any) -> Any:
             left_s = max(0.0, ends_s - loop.time())
-            if method in OPTION_METHODS:
-                return self._connection.call(method, request, timeout_s=left_s, rejection=find_members_too_old)
-            return self._call(method, request, left_s)
+            if method not in OPTION_METHODS:
+                return await self._call(method, request, left_s)
+            response = await self._connection.call(method, request, timeout_s=left_s, rejection=find_members_too_old)
+            for warning in response.warnings:
+                log.warning("queue %s: %s", request.name, warning)
+            return response
 
         return call
 

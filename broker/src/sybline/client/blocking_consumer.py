@@ -18,8 +18,9 @@ from sybline.client.delivery import Delivered
 from sybline.client.errors import ClosedError
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.loop_thread import WAKE_S, LoopThread, ThreadQueue, new_thread_queue
-from sybline.client.message import Confirmation, Message, check_delay
+from sybline.client.message import Confirmation, Message, read_delay_ms
 from sybline.client.payload import Body
+from sybline.client.publish_options import Duration
 from sybline.client.timeouts import check_timeout
 
 _Arrivals: TypeAlias = ThreadQueue[Message | BaseException | None]  # None marks the end.
@@ -59,7 +60,7 @@ class BlockingMessage(Delivered):
         """
         self._settle(self._message.ack, wait, timeout)
 
-    def nack(self, *, delay: float = 0.0, wait: bool = False, timeout: float | None = None) -> None:
+    def nack(self, *, delay: Duration | None = 0.0, wait: bool = False, timeout: float | None = None) -> None:
         """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
 
         Args:
@@ -67,7 +68,7 @@ class BlockingMessage(Delivered):
             wait: Block until the nack is stored, and raise as `ack` does.
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
         """
-        check_delay(delay)
+        read_delay_ms(delay)  # An invalid one raises in this thread.
         self._settle(partial(self._message.nack, delay=delay), wait, timeout)
 
     def reject(self, *, wait: bool = False, timeout: float | None = None) -> None:

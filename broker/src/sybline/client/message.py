@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Generator
-from math import ceil
 from types import TracebackType
 from typing import Any, Final
 
@@ -11,6 +10,7 @@ from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import Delivered, DeliveryInfo
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.payload import Body
+from sybline.client.publish_options import Duration, read_duration_ms
 from sybline.client.replies import send_reply
 from sybline.client.status import log
 from sybline.client.timeouts import check_timeout, wait_limit_s
@@ -73,18 +73,18 @@ class Message(Delivered):
         """
         return self._settle(self._stream.done, timeout)
 
-    def nack(self, *, delay: float = 0.0, timeout: float | None = None) -> Confirmation:
+    def nack(self, *, delay: Duration | None = 0.0, timeout: float | None = None) -> Confirmation:
         """Requeue the message at its place in the queue. This counts toward the queue's `max_attempts`.
 
         Args:
             delay: Seconds before it is redelivered, up to 7 days. Default: the queue's retry backoff, if it has one.
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        check_delay(delay)
+        delay_ms = read_delay_ms(delay)
         is_first = not self._request
         confirmation = self._settle(self._stream.returned, timeout)
-        if delay and is_first:
-            self._stream.delays_ms[self.id] = ceil(delay * 1000)
+        if delay_ms and is_first:
+            self._stream.delays_ms[self.id] = delay_ms
         return confirmation
 
     def reject(self, *, timeout: float | None = None) -> Confirmation:
@@ -159,7 +159,6 @@ class Message(Delivered):
             self._settle(self._stream.returned)
 
 
-def check_delay(delay: float) -> None:
-    """Raise ValueError if the nack delay is out of range."""
-    if not 0 <= delay <= RETURN_DELAY_S_MAX:
-        raise ValueError(f"delay must be from 0 to {RETURN_DELAY_S_MAX}, not {delay}")
+def read_delay_ms(delay: Duration | None) -> int:
+    """Return the delay of a nack, or raise as `read_duration_ms` does."""
+    return read_duration_ms("delay", delay, limits.RETURN_DELAY_MS_MAX, may_be_zero=True) if delay else 0

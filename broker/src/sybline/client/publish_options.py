@@ -6,31 +6,34 @@ from typing import Final, NamedTuple, TypeAlias, TypedDict
 
 from sybline import limits
 from sybline.clock import SystemClock
+from sybline.util.durations import to_seconds
 
-Duration: TypeAlias = float | timedelta  # A number is in seconds.
+Duration: TypeAlias = float | timedelta | str  # A number is in seconds, and a text has a unit.
+# A delay that is computed from a point in time may come out slightly negative. Up to this many seconds, it means none.
+OVERDUE_S_MAX: Final = 1
 _DAY_MS: Final = 24 * 3_600 * 1000
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class PublishKeywords(TypedDict, total=False):
-    """The keyword arguments that every publish method accepts.
+    """The keyword arguments that every publish method accepts. None stands for the default, except in `mandatory`.
 
     Attributes:
         exchange: The exchange that routes the message. Default: the routing keys of the queues.
-        delay: Seconds or a timedelta until the message is ready for consumers, up to 30 days.
+        delay: Seconds, a timedelta or a text such as "5min" until the message is ready for consumers, up to 30 days.
         deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
-        ttl: Seconds or a timedelta after which the message expires, counted from when it is ready.
+        ttl: Likewise, the time after which the message expires, counted from when it is ready.
         priority: From 0 to 255; higher is delivered first. A queue caps it at its `max_priority`.
         group: Messages of one group are delivered one at a time, in order. At most 255 bytes.
         mandatory: Whether it is an error if no queue is bound to the routing key. Default: True.
     """
 
-    exchange: str
+    exchange: str | None
     delay: Duration | None
     deliver_at: datetime | None
     ttl: Duration | None
-    priority: int
-    group: str
+    priority: int | None
+    group: str | None
     mandatory: bool
 
 
@@ -72,12 +75,12 @@ def read_options(keywords: PublishKeywords) -> PublishOptions | None:
     if not isinstance(mandatory, bool):
         raise TypeError(f"mandatory must be True or False, not {type(mandatory).__name__}")
     options = PublishOptions(
-        _read_name("exchange", keywords.get("exchange", ""), limits.QUEUE_NAME_BYTES_MAX),
+        _read_name("exchange", keywords.get("exchange"), limits.QUEUE_NAME_BYTES_MAX),
         0 if delay is None else read_duration_ms("delay", delay, limits.DELAY_MS_MAX, may_be_zero=True),
         0 if deliver_at is None else _read_deliver_at_ms(deliver_at),
         0 if ttl is None else read_duration_ms("ttl", ttl, limits.TTL_MS_MAX, may_be_zero=False),
-        _read_priority(keywords.get("priority", 0)),
-        _read_name("group", keywords.get("group", ""), limits.GROUP_BYTES_MAX),
+        _read_priority(keywords.get("priority")),
+        _read_name("group", keywords.get("group"), limits.GROUP_BYTES_MAX),
         mandatory,
     )
     return None if options == DEFAULT_OPTIONS else options
@@ -85,9 +88,12 @@ def read_options(keywords: PublishKeywords) -> PublishOptions | None:
 
 def read_duration_ms(name: str, duration: Duration, most_ms: int, *, may_be_zero: bool) -> int:
     """Convert a duration to milliseconds. It is rounded up, so that nothing happens early."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    seconds = duration if type(duration) is float else to_seconds(duration)
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise TypeError(f"{name} must be a number of seconds or a timedelta, not {type(duration).__name__}")
+        allowed = 'a number of seconds or a timedelta, or have a unit as in "30s"'
+        raise TypeError(f"{name} must be {allowed}, not {duration!r:.50}")
+    if may_be_zero and -OVERDUE_S_MAX < seconds < 0:
+        return 0
     if not 0 <= seconds <= most_ms / 1000 or not (seconds or may_be_zero):  # also NaN
         least = "from 0 to" if may_be_zero else "more than 0 and at most"
         raise ValueError(f"{name} must be {least} {most_ms // 1000} seconds ({most_ms // _DAY_MS} days), not {seconds}")
@@ -108,7 +114,9 @@ def _read_deliver_at_ms(at: datetime) -> int:
     return max(0, at_ms)
 
 
-def _read_priority(priority: int) -> int:
+def _read_priority(priority: int | None) -> int:
+    if priority is None:
+        return 0
     if isinstance(priority, bool) or not isinstance(priority, int):
         raise TypeError(f"priority must be an integer, not {type(priority).__name__}")
     if not 0 <= priority <= limits.PRIORITY_MAX:
@@ -116,7 +124,9 @@ def _read_priority(priority: int) -> int:
     return priority
 
 
-def _read_name(option: str, name: str, bytes_max: int) -> str:
+def _read_name(option: str, name: str | None, bytes_max: int) -> str:
+    if name is None:
+        return ""
     if not isinstance(name, str):
         raise TypeError(f"{option} must be a string, not {type(name).__name__}")
     try:

@@ -6,14 +6,16 @@ from collections.abc import Callable
 from typing import Final
 
 from sybline.client.connection import CALL_S
+from sybline.util.durations import to_seconds
 
 _GAP_S: Final = 0.02  # The minimum interval between two firings, each of which visits all messages.
 _LATE_S: Final = 1.0  # A timer that fires this late was held up by a blocked loop.
 _CATCH_UP_S: Final = 1.0  # Such a timer is deferred once, by this long.
 
 
-def check_timeout(timeout: float) -> float:
-    """Return the timeout, or raise if it is not a number of seconds."""
+def check_timeout(timeout: object) -> float:
+    """Return a timeout in seconds, or raise if it is neither a number of seconds nor a duration."""
+    timeout = to_seconds(timeout)
     if isinstance(timeout, bool) or not isinstance(timeout, int | float):
         raise TypeError(f"timeout must be a number of seconds (math.inf for no limit), not {type(timeout).__name__}")
     if not timeout >= 0:  # also NaN

@@ -13,6 +13,8 @@ from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, StringCo
 
 from sybline import limits
 from sybline.addresses import check_host_name, check_ipv6, split_address
+from sybline.util.choices import to_choice
+from sybline.util.durations import to_seconds
 from sybline.util.text import trim
 
 LIVE: Final = "live"  # Marks a setting that is reloaded while the member runs.
@@ -161,6 +163,11 @@ def _check_secret(secret: SecretStr) -> SecretStr:
     return secret
 
 
+def _spelled(*choices: str) -> BeforeValidator:
+    return BeforeValidator(lambda value: to_choice(value, choices))
+
+
+Seconds: TypeAlias = Annotated[float, BeforeValidator(to_seconds)]
 Flag: TypeAlias = Annotated[bool, Allowed("true or false")]
 Port: TypeAlias = Annotated[int, Field(ge=1, le=limits.PORT_MAX), Allowed(f"a port from 1 to {limits.PORT_MAX}")]
 OptionalPort: TypeAlias = Annotated[
@@ -173,7 +180,7 @@ AmqpConnections: TypeAlias = Annotated[
     int, Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX), Allowed(f"a whole number from 1 to {limits.AMQP_CONNECTIONS_MAX}")
 ]
 AckTimeout: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=0, le=limits.TTL_MS_MAX / 1000),
     Allowed(f"seconds up to {limits.TTL_MS_MAX // 1000}, or 0 for no timeout"),
 ]
@@ -219,12 +226,12 @@ UserName: TypeAlias = Annotated[
     Allowed(f"1 to {limits.USER_NAME_BYTES_MAX} printable ASCII characters without space, ':', '/', '%' and ','"),
 ]
 ElectionTimeout: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=limits.ELECTION_TIMEOUT_S_MIN, le=limits.ELECTION_TIMEOUT_S_MAX),
     Allowed(f"seconds from {limits.ELECTION_TIMEOUT_S_MIN:g} to {limits.ELECTION_TIMEOUT_S_MAX:g}"),
 ]
 Heartbeat: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=limits.HEARTBEAT_S_MIN, le=limits.ELECTION_TIMEOUT_S_MAX),
     Allowed(
         f"seconds from {limits.HEARTBEAT_S_MIN:g}, "
@@ -237,26 +244,34 @@ CheckpointEntries: TypeAlias = Annotated[
     Allowed(f"a whole number from {limits.CHECKPOINT_ENTRIES_MIN} to {limits.CHECKPOINT_ENTRIES_MAX}"),
 ]
 ConnectionAge: TypeAlias = Annotated[
-    float, Field(ge=1, le=limits.CONNECTION_AGE_S_MAX), Allowed(f"seconds from 1 to {limits.CONNECTION_AGE_S_MAX:.0f}")
+    Seconds,
+    Field(ge=1, le=limits.CONNECTION_AGE_S_MAX),
+    Allowed(f"seconds from 1 to {limits.CONNECTION_AGE_S_MAX:.0f}"),
 ]
 DrainTime: TypeAlias = Annotated[
-    float, Field(ge=0, le=limits.DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
+    Seconds, Field(ge=0, le=limits.DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
 ]
 TokenDuration: TypeAlias = Annotated[
-    float, Field(ge=1, le=limits.TOKEN_DURATION_S_MAX), Allowed(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}")
+    Seconds,
+    Field(ge=1, le=limits.TOKEN_DURATION_S_MAX),
+    Allowed(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}"),
 ]
-SessionStore: TypeAlias = Annotated[Literal["log", "redis"], Allowed("log or redis")]
+SessionStore: TypeAlias = Annotated[Literal["log", "redis"], _spelled("log", "redis"), Allowed("log or redis")]
 Realm: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.CLUSTER_ID_BYTES_MAX, pattern=r"^[A-Za-z0-9._:-]*$"),
     Allowed(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_', ':' and '-'"),
 ]
 Outage: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=0, le=limits.STORE_OUTAGE_S_MAX),
     Allowed(f"seconds from 0 to {limits.STORE_OUTAGE_S_MAX:g}"),
 ]
-RedisMode: TypeAlias = Annotated[Literal["single", "sentinel", "cluster"], Allowed("single, sentinel or cluster")]
+RedisMode: TypeAlias = Annotated[
+    Literal["single", "sentinel", "cluster"],
+    _spelled("single", "sentinel", "cluster"),
+    Allowed("single, sentinel or cluster"),
+]
 RedisAddresses: TypeAlias = Annotated[
     str,
     AfterValidator(_check_redis_addresses),
@@ -270,7 +285,7 @@ RedisName: TypeAlias = Annotated[
     str, StringConstraints(max_length=limits.USER_NAME_BYTES_MAX, pattern=r"^[!-~]*$"), Allowed("printable ASCII")
 ]
 Lease: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=limits.LEASE_S_MIN, le=limits.LEASE_S_MAX),
     Allowed(f"seconds from {limits.LEASE_S_MIN:g} to {limits.LEASE_S_MAX:g}"),
 ]
@@ -319,15 +334,23 @@ MemoryRatio: TypeAlias = Annotated[
     Field(ge=limits.MEMORY_HIGH_MARK_RATIO_MIN, le=limits.MEMORY_HIGH_MARK_RATIO_MAX),
     Allowed(f"from {limits.MEMORY_HIGH_MARK_RATIO_MIN:g} to {limits.MEMORY_HIGH_MARK_RATIO_MAX:g}"),
 ]
-ClientAuth: TypeAlias = Annotated[Literal["required", "optional", "none"], Allowed("required, optional or none")]
+ClientAuth: TypeAlias = Annotated[
+    Literal["required", "optional", "none"],
+    _spelled("required", "optional", "none"),
+    Allowed("required, optional or none"),
+]
 PeerIdentity: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.TLS_IDENTITY_BYTES_MAX, pattern=r"^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$"),
     Allowed(f"a URI of up to {limits.TLS_IDENTITY_BYTES_MAX} printable ASCII characters"),
 ]
 TlsCheck: TypeAlias = Annotated[
-    float,
+    Seconds,
     Field(ge=limits.TLS_CHECK_S_MIN, le=limits.TLS_CHECK_S_MAX),
     Allowed(f"seconds from {limits.TLS_CHECK_S_MIN:g} to {limits.TLS_CHECK_S_MAX:g}"),
 ]
-LogLevel: TypeAlias = Annotated[Literal["debug", "info", "warning", "error"], Allowed("debug, info, warning or error")]
+LogLevel: TypeAlias = Annotated[
+    Literal["debug", "info", "warning", "error"],
+    _spelled("debug", "info", "warning", "error"),
+    Allowed("debug, info, warning or error"),
+]

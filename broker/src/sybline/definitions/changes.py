@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 
 from sybline import limits
 from sybline.definitions.exchanges import change_bindings, change_exchanges, check_destinations, delete_exchanges
@@ -17,6 +18,7 @@ from sybline.definitions.model import (
     InvalidDefinitions,
 )
 from sybline.queue_options import POLICY_FIELDS, InvalidOption, QueueOptions, check_dead_letter_queue
+from sybline.queue_options.advice import find_warnings
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
@@ -84,11 +86,25 @@ def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterato
     for name, user in wanted.users.items():
         if _stays_disabled(current.users.get(name), user):
             yield f"user {name} stays disabled; enable it with `disabled: false` or `sybline users enable`"
+
+    def has_exchange(name: str) -> bool:
+        return name in wanted.exchanges or name in current.exchanges
+
+    @cache
+    def list_keys() -> set[str]:
+        queues = (*current.queues.items(), *wanted.queues.items())
+        return {key for name, queue in queues for key in (name, *queue.get("routing_keys", ()))}
+
+    def has_route(exchange: str, key: str) -> bool:
+        return bool(exchange) or key in list_keys()  # Only a member can route through exchanges.
+
     for name, queue in wanted.queues.items():
         if queue.get("routing_keys") == [] and name not in current.queues and wanted.find_owner(name) is None:
             yield f"queue {name} has no routing key, but a new queue needs one: it gets its name"
         for side in (side for side in SIDES if queue.get(side) == []):
             yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
+        warnings = find_warnings(QueueOptions.from_keys(queue), has_exchange=has_exchange, has_route=has_route)
+        yield from (f"queue {name}: {warning}" for warning in warnings)
 
 
 def _show_names(names: Iterable[str]) -> str:

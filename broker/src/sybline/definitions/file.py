@@ -18,6 +18,7 @@ from sybline.exchange_kinds import KINDS
 from sybline.queue_options import (
     LIMITS,
     POLICY_FIELDS,
+    Duration,
     Flag,
     InvalidOption,
     Number,
@@ -25,6 +26,8 @@ from sybline.queue_options import (
     QueueOptions,
     check_combination,
 )
+from sybline.util.choices import to_choice
+from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls, explain_space, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
@@ -152,7 +155,7 @@ class _Entry:
     def _child(self, key: str | int) -> "_Entry":
         return _Entry(self.where, self.document, (*self.path, key), self.value[key])
 
-    def _wrong_type(self, expected: str) -> InvalidDefinitions:
+    def wrong_type(self, expected: str) -> InvalidDefinitions:
         """Return the error for a value that cannot be a secret."""
         if isinstance(self.value, dict | list):
             return self.error(f"must be {expected}")
@@ -190,13 +193,13 @@ class _Entry:
     def as_boolean(self) -> bool:
         value = _BOOLEANS.get(self.value.lower()) if isinstance(self.value, Unquoted) else self.value
         if not isinstance(value, bool):
-            raise self._wrong_type("true or false")
+            raise self.wrong_type("true or false")
         return value
 
     def as_number(self, least: int, most: int) -> int:
         number = _parse_integer(self.value)
         if number is None:
-            raise self._wrong_type("a whole number")
+            raise self.wrong_type("a whole number")
         if not least <= number <= most:
             raise self.error(f"{str(number)[:30]} is not allowed; allowed: {least} to {most}")
         return number
@@ -209,12 +212,15 @@ def _parse_integer(value: object) -> int | None:
     return value if type(value) is int else None
 
 
-def _read_option(field: QueueField, entry: _Entry) -> int | str:
-    value: int | str
-    if isinstance(field, Number):
+def _read_option(field: QueueField, entry: _Entry) -> Any:
+    value: Any
+    if isinstance(field, Duration) and isinstance(entry.value, str) and _parse_integer(entry.value) is None:
+        if (value := parse_duration_ms(entry.value)) is None:
+            raise entry.wrong_type("a whole number of milliseconds, or a duration such as 30s")
+    elif isinstance(field, Number):
         value = entry.as_number(0 if field.zero else field.minimum, field.maximum)
     else:
-        value = entry.as_boolean() if isinstance(field, Flag) else entry.as_text()
+        value = entry.as_boolean() if isinstance(field, Flag) else field.read(entry.as_text())
     if not field.allows(value):
         raise entry.error(f"{quote_key(str(value))} is not allowed; allowed: {field.allowed}")
     return value
@@ -235,7 +241,11 @@ _USER: Final[_Schema] = {
     "password_hash": _Entry.as_text,
     "disabled": _Entry.as_boolean,
 }
-_EXCHANGE: Final[_Schema] = {"kind": _Entry.as_text, "alternate": _Entry.as_text, "internal": _Entry.as_boolean}
+_EXCHANGE: Final[_Schema] = {
+    "kind": lambda entry: to_choice(entry.as_text(), KINDS),
+    "alternate": _Entry.as_text,
+    "internal": _Entry.as_boolean,
+}
 _BINDING: Final[_Schema] = {"routing_key": _Entry.as_text, "queue": _Entry.as_text, "exchange": _Entry.as_text}
 _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
 

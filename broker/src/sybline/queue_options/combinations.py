@@ -2,6 +2,7 @@
 
 from sybline.queue_options.kinds import InvalidOption
 from sybline.queue_options.options import DEFAULTS, FIELDS, QueueOptions
+from sybline.util.durations import write_duration
 
 
 def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
@@ -23,8 +24,8 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
         raise InvalidOption("overflow", text)
     base, maximum = options.retry_delay_ms or 0, options.retry_delay_max_ms or 0
     if maximum < base:
-        text = f"retry_delay_max_ms must be at least retry_delay_ms, which is {base}, not {maximum}"
-        raise InvalidOption("retry_delay_max_ms", text)
+        text = f"must be at least retry_delay_ms, which is {write_duration(base)}, not {write_duration(maximum)}"
+        raise InvalidOption("retry_delay_max_ms", f"retry_delay_max_ms {text}")
 
 
 def check_dead_letter_queue(options: QueueOptions) -> None:

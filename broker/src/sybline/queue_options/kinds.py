@@ -2,9 +2,11 @@
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Literal
 
 from sybline import limits
+from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms, write_duration
 
 
@@ -59,6 +61,10 @@ class QueueField(ABC):
         if not self.allows(value):
             shown = ascii(value)[: limits.QUOTED_NAME_CHARACTERS_MAX]
             raise InvalidOption(self.name, f"{self.name} must be {self.allowed}, not {shown}")
+
+    def read(self, value: object) -> object:
+        """Return the value that another spelling stands for. Any other value is left to `check`."""
+        return value
 
     def show(self, value: Any) -> str:
         """Return a value as text."""
@@ -134,9 +140,15 @@ class Duration(Number):
         return Number.allows(self, value) or (bool(self.zero) and type(value) is int and value == 0)
 
     def parse(self, text: str) -> int | None:
-        """Return the milliseconds of a text such as `30s`, or None if it is malformed or out of range."""
-        milliseconds = parse_duration_ms(text)
+        """Return the milliseconds of `30s` or `30`, or None if the text is malformed or out of range."""
+        milliseconds = parse_duration_ms(text, default_unit="s")
         return milliseconds if self.allows(milliseconds) else None
+
+    def read(self, value: object) -> object:
+        if isinstance(value, timedelta):
+            return -(-value // timedelta(milliseconds=1))
+        milliseconds = parse_duration_ms(value) if isinstance(value, str) else None
+        return value if milliseconds is None else milliseconds
 
     def show(self, value: Any) -> str:
         return write_duration(value)
@@ -155,6 +167,9 @@ class OneOf(QueueField):
 
     def allows(self, value: object) -> bool:
         return value in self.choices
+
+    def read(self, value: object) -> object:
+        return to_choice(value, self.choices)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

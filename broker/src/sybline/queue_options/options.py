@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
+from datetime import timedelta
 from typing import Any, Final, Literal, TypeAlias, TypedDict, get_args
 
 from sybline import limits
@@ -110,7 +111,7 @@ class QueueOptions:
             default=3_600_000,
             applies_to_dead_letters=True,
             label="Max retry delay",
-            description="longest backoff, if there is a retry delay",
+            description="longest backoff; the default rises to a longer retry delay",
         )
     )
     retry_factor: int | None = _option(
@@ -205,8 +206,28 @@ class QueueOptions:
 
     def completed(self) -> "QueueOptions":
         """Return these options with the policy that a new queue would get. Unspecified limits stay unspecified."""
-        overflow = {"overflow": "skip"} if self.ends_with_consumers else {}  # F-11
-        return QueueOptions(**_POLICY_DEFAULTS | overflow | self.specified())
+        overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}  # F-11
+        return self.with_defaults(QueueOptions(**_POLICY_DEFAULTS | overflow)).fit_backoff(self)
+
+    def fit_backoff(self, requested: "QueueOptions") -> "QueueOptions":
+        """Return these options with a longest backoff that allows the retry delay, unless the user has chosen one."""
+        most_ms = _POLICY_DEFAULTS["retry_delay_max_ms"]
+        if requested.retry_delay_max_ms is None and self.retry_delay_max_ms == most_ms < (self.retry_delay_ms or 0):
+            return replace(self, retry_delay_max_ms=self.retry_delay_ms)
+        return self
+
+    @classmethod
+    def read(cls, given: Mapping[str, object]) -> "QueueOptions":
+        """Return the options with these values, which may be spelled like `30s` or `drop-oldest`.
+
+        Raises:
+            InvalidOption: one is out of range.
+            TypeError: one is unknown.
+        """
+        values: dict[str, Any] = {**given, **{each.name: each.read(given.get(each.name)) for each in FIELDS}}
+        options = cls(**values)
+        options.check()
+        return options
 
     def check(self) -> None:
         """Raise InvalidOption, a ValueError, unless every specified option is in its range."""
@@ -292,10 +313,10 @@ class QueueKeywords(TypedDict, total=False):
     max_attempts: int | None
     overflow: Overflow | None
     limits_exclude_unacked: bool | None
-    message_ttl_ms: int | None
+    message_ttl_ms: int | timedelta | str | None
     max_priority: int | None
-    retry_delay_ms: int | None
-    retry_delay_max_ms: int | None
+    retry_delay_ms: int | timedelta | str | None
+    retry_delay_max_ms: int | timedelta | str | None
     retry_factor: int | None
     retry_jitter_percent: int | None
     dead_letter_exchange: str | None
@@ -304,7 +325,7 @@ class QueueKeywords(TypedDict, total=False):
     single_active_consumer: bool | None
     exclusive: bool | None
     auto_delete: bool | None
-    expires_ms: int | None
+    expires_ms: int | timedelta | str | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(

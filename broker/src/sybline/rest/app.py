@@ -124,9 +124,13 @@ def _generic(dispatch: Dispatch) -> Iterator[Route]:
 
 
 async def _serve(dispatch: Dispatch, method: ApiMethod, request: Request, *, needs_session: bool) -> Response:
+    warnings: list[str] = []
+
     def build(body: bytes) -> bytes:
-        return read_message(body, method.request()).SerializeToString()
+        return read_message(body, method.request(), warnings=warnings).SerializeToString()
 
     call = HttpCall(request, build, needs_session=needs_session)
     shown = message_to_json(method.response.FromString(await call.execute(dispatch, method.path)))
+    if warnings:
+        shown["warnings"] += warnings
     return JSONResponse({**shown, **({"token": call.sent["syb-token"]} if call.sent else {})})

@@ -16,11 +16,16 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from sybline import limits
 from sybline.api.errors import CallError, Word, escape
 from sybline.api.validation import invalid
 from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
+from sybline.queue_options import FIELDS, LIMITS
+from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import check_selection
+from sybline.util.choices import to_choice
+from sybline.util.durations import parse_duration_ms
 from sybline.v1 import mq_pb2
 
 M = TypeVar("M", bound=Message)
@@ -37,6 +42,17 @@ _EXPECTED: Final = {
     FieldDescriptor.TYPE_UINT32: f"a whole number from 0 to {(1 << 32) - 1}",
     FieldDescriptor.TYPE_UINT64: f"a whole number from 0 to {(1 << 64) - 1}",
     FieldDescriptor.TYPE_FIXED64: f"a whole number from 0 to {(1 << 64) - 1}",
+}
+# The fields whose range is narrower than that of their type.
+_ALLOWED: Final = {
+    **{f"QueueOptions.{each.name}": each.allowed for each in FIELDS},
+    **{f"PartialLimits.{each.name}": each.allowed for each in LIMITS},
+    **{f"QueueLimits.{each.key}": each.allowed for each in LIMITS},
+    "PublishMessageRequest.delay_ms": f"milliseconds from 0 to {limits.DELAY_MS_MAX}",
+    "PublishMessageRequest.ttl_ms": f"milliseconds from 0 to {limits.TTL_MS_MAX}",
+    "PublishMessageRequest.deliver_at_ms": "a Unix time in milliseconds",
+    "PublishMessageRequest.priority": f"a whole number from 0 to {limits.PRIORITY_MAX}",
+    "FetchMessagesRequest.max_messages": f"a whole number from 1 to {limits.FETCHED_MESSAGES_MAX}",
 }
 
 
@@ -62,20 +78,26 @@ def read_object(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     return parsed
 
 
-def read_message(body: bytes, message: M, in_path: Mapping[str, str] = MappingProxyType({})) -> M:
+def read_message(
+    body: bytes, message: M, in_path: Mapping[str, str] = MappingProxyType({}), warnings: list[str] | None = None
+) -> M:
     """Fill and return the message of a request.
 
     Args:
         body: The request body, a JSON object or nothing.
         message: The empty message.
         in_path: The fields that the path of the request gives.
+        warnings: It gets the warnings about values that have no effect.
 
     Raises:
         CallError: A field is unknown or given twice, or its value does not fit.
     """
     given = read_object(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
     check_selection(message.DESCRIPTOR.full_name, given)
-    return ParseDict(add_path_fields(_check_message(message.DESCRIPTOR, given, ""), in_path), message)
+    checked = _check_message(message.DESCRIPTOR, given, "")
+    if warnings is not None:
+        warnings += find_warnings(message.DESCRIPTOR.full_name, given)
+    return ParseDict(add_path_fields(checked, in_path), message)
 
 
 def message_to_json(message: Message) -> dict[str, Any]:
@@ -161,10 +183,31 @@ def _check_value(field: Any, value: Any, place: str) -> Any:
         return _check_message(field.message_type, value, place)
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _check_base64(value, place)
+    if isinstance(value, str):
+        value = _read_spelling(field, value)
     if not _fits(field, value):
-        names = "" if field.enum_type is None else ", ".join(field.enum_type.values_by_name)
-        raise _wrong(place, f"one of {names}" if names else _EXPECTED[field.type])
+        raise _wrong(place, _describe_allowed(field))
     return value
+
+
+def _is_duration(field: Any) -> bool:
+    return bool(field.name.endswith("_ms") and not field.name.endswith("_at_ms"))
+
+
+def _read_spelling(field: Any, text: str) -> object:
+    """Return what a text such as `30s` or `topic` stands for, or else the text."""
+    if field.enum_type is not None:
+        names, prefix = field.enum_type.values_by_name, field.enum_type.name
+        return next((each for each in (to_choice(text, names), to_choice(prefix + text, names)) if each in names), text)
+    milliseconds = parse_duration_ms(text) if _is_duration(field) else None
+    return text if milliseconds is None else milliseconds
+
+
+def _describe_allowed(field: Any) -> str:
+    if field.enum_type is not None:
+        return f"one of {', '.join(field.enum_type.values_by_name)}"
+    allowed = _ALLOWED.get(f"{field.containing_type.name}.{field.name}") or _EXPECTED[field.type]
+    return f'{allowed}, or a duration such as "30s"' if _is_duration(field) else allowed
 
 
 def _fits(field: Any, value: Any) -> bool:

@@ -1,17 +1,55 @@
-"""Durations as people write them: `500ms`, `30s`, `1h30m`, `7d`."""
+"""The one reader of durations as people write them: `500ms`, `1.5s`, `5min`, `1h30m`, `7 days`."""
 
+import math
 import re
+from datetime import timedelta
+from fractions import Fraction
 from typing import Final
 
 _UNITS_MS: Final = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
-_PART: Final = r"([0-9]{1,15})(ms|s|m|h|d)"
+_OTHER_NAMES: Final = {
+    "d": "day days",
+    "h": "hr hrs hour hours",
+    "m": "min mins minute minutes",
+    "s": "sec secs second seconds",
+    "ms": "msec millis millisecond milliseconds",
+}
+_SPELLINGS_MS: Final = {
+    name: _UNITS_MS[unit] for unit, names in _OTHER_NAMES.items() for name in (unit, *names.split())
+}
+_NUMBER: Final = r"[0-9]{1,15}(?:\.[0-9]{1,15})?|\.[0-9]{1,15}"
+_PART: Final = f"({_NUMBER}) ?([a-z]+)"
 
 
-def parse_duration_ms(text: str) -> int | None:
-    """Return the milliseconds of a duration, or None if the text is not one. Only 0 needs no unit."""
-    if text != "0" and not re.fullmatch(f"(?:{_PART})+", text):
+def parse_duration_ms(text: str, *, default_unit: str = "") -> int | None:
+    """Return the milliseconds of a duration, rounded up, or None if the text is not one.
+
+    A number without a unit is in `default_unit`. Without that, only 0 needs no unit.
+    """
+    text = text.strip().lower()
+    if re.fullmatch(_NUMBER, text):
+        text += default_unit or ("ms" if text == "0" else "")
+    parts = re.findall(_PART, text) if re.fullmatch(f"{_PART}(?: ?{_PART})*", text) else []
+    if not parts or any(unit not in _SPELLINGS_MS for _, unit in parts):
         return None
-    return sum(int(number) * _UNITS_MS[unit] for number, unit in re.findall(_PART, text))
+    return math.ceil(sum(Fraction(number) * _SPELLINGS_MS[unit] for number, unit in parts))
+
+
+def parse_seconds(text: str) -> float | None:
+    """Return the seconds of a duration or of a plain number, or None if the text is neither."""
+    try:
+        return float(text)
+    except ValueError:
+        milliseconds = parse_duration_ms(text)
+    return None if milliseconds is None else milliseconds / 1000
+
+
+def to_seconds(value: object) -> object:
+    """Return a timedelta or a text with a unit as seconds. Any other value is left to the caller's checks."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    milliseconds = parse_duration_ms(value) if isinstance(value, str) else None
+    return value if milliseconds is None else milliseconds / 1000
 
 
 def write_duration(milliseconds: int) -> str:

@@ -271,10 +271,12 @@ class DeclareQueueRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ...) -> None: ...
 
 class DeclareQueueResponse(_message.Message):
-    __slots__ = ("queue",)
+    __slots__ = ("queue", "warnings")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     queue: Queue
-    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ConfigureQueueRequest(_message.Message):
     __slots__ = ("name", "options")
@@ -285,10 +287,12 @@ class ConfigureQueueRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class ConfigureQueueResponse(_message.Message):
-    __slots__ = ("queue",)
+    __slots__ = ("queue", "warnings")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     queue: Queue
-    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "routing_keys", "limits", "dead_letters", "options")

@@ -1,20 +1,19 @@
 """The base of all parts of the spec, and the types that they share. Pure."""
 
 from datetime import timedelta
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict
 from pydantic.alias_generators import to_camel
 
-_SECONDS: Final = {"h": 3600, "m": 60, "s": 1}
+from sybline.util.durations import parse_duration_ms
 
 
 def parse_duration(text: Any) -> Any:
-    """Convert "2160h", "30m" or "10s" to a time. Pydantic rejects everything else."""
-    if isinstance(text, str) and text[:-1].isdecimal() and text[-1:] in _SECONDS:
-        return timedelta(seconds=int(text[:-1]) * _SECONDS[text[-1]])
-    return text
+    """Convert a text such as "2160h" to a time. Pydantic rejects everything else."""
+    milliseconds = parse_duration_ms(text) if isinstance(text, str) else None
+    return text if milliseconds is None else timedelta(milliseconds=milliseconds)
 
 
 Duration = Annotated[timedelta, BeforeValidator(parse_duration)]

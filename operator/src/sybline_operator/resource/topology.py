@@ -51,6 +51,7 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
         return milliseconds
     if isinstance(option, Number) and isinstance(value, str):
         value = bytes_of(value)
+    value = option.read(value)
     if not option.allows(value):
         raise ValueError(f"{where} must be {option.allowed}")
     return value

@@ -22,12 +22,11 @@ def naming_invalid_options() -> Iterator[None]:
 
 def read_requested(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
     """Validate and return the options that a request specifies."""
-    options = QueueOptions.from_proto(message)
     unknown = UnknownFieldSet(message)
     if len(unknown):  # an option of a later release must not be ignored
         raise invalid("options", "this member does not know the option with field number {}", unknown[0].field_number)
     with naming_invalid_options():
-        options.check()
+        options = QueueOptions.read(QueueOptions.from_proto(message).specified())
     check_dead_letter_target(options.dead_letter_exchange, options.dead_letter_routing_key)
     return options
 

@@ -14,6 +14,7 @@ from sybline.api.error_mapping import forbidden, queue_not_found, rejection_erro
 from sybline.api.gate import Gate
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options.advice import find_warnings
 from sybline.state_machine.access import ROLE_PREFIX
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
@@ -75,11 +76,23 @@ class QueueAdministration:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
 
+    def _warn(self, name: str) -> list[str]:
+        """Return the warnings about the options of a queue."""
+        machine = self._machine()
+
+        def has_route(exchange: str, key: str) -> bool:
+            return bool(machine.queues_of(key, exchange) or (not exchange and machine.queue_number(key)))
+
+        options = QueueOptions.from_policy(machine.queue_policy(name))
+        return list(find_warnings(options, has_exchange=lambda each: bool(machine.exchange(each)), has_route=has_route))
+
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
         """Create a queue with any options, or check that it has them (Q-3)."""
         await self._declare(call, request, read_requested(request.options))
-        return pb.DeclareQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+        return pb.DeclareQueueResponse(
+            queue=self._describe_queue(request.name), warnings=self._warn(request.name)
+        ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
         """Create a queue with limits only."""
@@ -125,7 +138,9 @@ class QueueAdministration:
                 break
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
-        return pb.ConfigureQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+        return pb.ConfigureQueueResponse(
+            queue=self._describe_queue(request.name), warnings=self._warn(request.name)
+        ).SerializeToString()
 
     def _merge_options(self, call: Call, name: str, requested: QueueOptions) -> ConfigureQueue:
         """Return a command with all options of the queue, which is rejected if another one changes them first."""

@@ -10,6 +10,7 @@ from sybline.state_machine.commands import Marks
 from sybline.v1 import streams_pb2 as pb
 
 _COLUMNS: Final = ("delays_ms", "deliver_at_ms", "ttls_ms", "priorities", "groups")  # In the order of `Marks`.
+_UNIX_SECONDS: Final = range(10**9, 10**10)  # The years 2001 to 2286. As milliseconds, they are in early 1970.
 
 
 class RowOptions(NamedTuple):
@@ -85,6 +86,9 @@ def _destination_error(routing_key: str, exchange: str) -> CallError | None:
 def _marks_error(marks: Marks) -> CallError | None:
     if marks.delay_ms and marks.deliver_at_ms:
         return invalid("deliver_at_ms", "a message may have either delay_ms or deliver_at_ms, not both")
+    if marks.deliver_at_ms in _UNIX_SECONDS:
+        text = "deliver_at_ms must be a Unix time in milliseconds, but {} looks like seconds"
+        return invalid("deliver_at_ms", text, marks.deliver_at_ms)
     for option, value, most in (
         ("delay_ms", marks.delay_ms, limits.DELAY_MS_MAX),
         ("ttl_ms", marks.ttl_ms, limits.TTL_MS_MAX),

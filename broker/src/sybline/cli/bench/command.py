@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_group, seconds, whole_number
+from sybline.cli.arguments import add_command, add_group, one_of, seconds, whole_number
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
 from sybline.cli.connection import UsageError, add_connection_arguments
 from sybline.cli.runner import run_client
@@ -99,7 +99,7 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
     )
     parser.add_argument(
         "--output",
-        choices=("text", "csv", "json"),
+        **one_of(("text", "csv", "json")),
         default="text",
         help="output format; text includes a latency histogram (default: text)",
     )

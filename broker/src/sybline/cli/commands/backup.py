@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_settings_arguments, parse_text, seconds, whole_number
+from sybline.cli.arguments import add_command, add_settings_arguments, one_of, parse_text, seconds, whole_number
 from sybline.cli.connection import add_connection_arguments
 from sybline.cli.output import add_output_arguments
 from sybline.util.text import trim_path
@@ -95,7 +95,7 @@ def _add_restore(commands: Any) -> None:
     )
     parser.add_argument(
         "--if-none",
-        choices=("fail", "empty"),
+        **one_of(("fail", "empty")),
         default="fail",
         help="if the store has no backup at all, fail or create an empty cluster (default: %(default)s)",
     )

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from sybline.cli.arguments import add_group
+from sybline.cli.arguments import add_group, one_of
 from sybline.cli.runner import add_action, add_confirmation
 from sybline.exchange_kinds import KINDS
 
@@ -25,7 +25,7 @@ def add_to(commands: Any) -> None:
     parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
     _add_exchange(actions, "show", "show an exchange and its bindings")
     parser = _add_exchange(actions, "create", "create an exchange; succeeds if it exists with the same options")
-    parser.add_argument("--kind", required=True, choices=KINDS, help="how routing keys are matched")
+    parser.add_argument("--kind", required=True, **one_of(KINDS), help="how routing keys are matched")
     _add_alternate(parser)
     parser = _add_exchange(actions, "update", "change or remove the alternate of an exchange")
     choice = parser.add_mutually_exclusive_group(required=True)

@@ -7,11 +7,11 @@ from datetime import datetime
 from typing import Any, Final, cast
 
 from sybline import limits
-from sybline.cli.arguments import add_command, parse_text, whole_number
+from sybline.cli.arguments import add_command, one_of, parse_text, warn_of_missing_unit, whole_number
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 from sybline.client.publish_options import PublishKeywords, read_options
-from sybline.util.durations import parse_duration_ms
+from sybline.util.durations import parse_seconds
 
 _TIMEOUT_S: Final = 60.0
 
@@ -107,7 +107,7 @@ def add_to(commands: Any) -> None:
     consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
     consume.add_argument(
         "--output",
-        choices=("body", "json"),
+        **one_of(("body", "json")),
         default="body",
         help="each line has a body, or a JSON object with the routing key, exchange and headers too (default: body)",
     )
@@ -136,12 +136,10 @@ def _add_message_options(parser: Any, route: Any) -> None:
 
 
 def _seconds(text: str) -> float:
-    if (milliseconds := parse_duration_ms(text)) is not None:
-        return milliseconds / 1000
-    try:
-        return float(text)
-    except ValueError:
-        raise ValueError("give a number of seconds, or a duration such as 500ms, 30s or 5m") from None
+    if (seconds := parse_seconds(text)) is None:
+        raise ValueError("give a number of seconds, or a duration such as 500ms, 30s or 5m")
+    warn_of_missing_unit(text)
+    return seconds
 
 
 def _time(text: str) -> datetime:

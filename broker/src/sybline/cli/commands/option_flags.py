@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from sybline.cli.arguments import parse_text, whole_number
+from sybline.cli.arguments import one_of, parse_text, warn_of_missing_unit, whole_number
 from sybline.queue_options import Duration, Flag, Limit, Name, Number, OneOf, QueueField
 from sybline.util.text import trim
 
@@ -32,7 +32,7 @@ def _value_of(field: QueueField) -> dict[str, Any]:
     if isinstance(field, Number):
         return {"type": whole_number(field.minimum, field.maximum), "metavar": "N"}
     if isinstance(field, OneOf):
-        return {"choices": field.choices}
+        return one_of(field.choices)
     if isinstance(field, Flag):
         return {"action": argparse.BooleanOptionalAction}
     return {"type": parse_text, "metavar": "NAME"}
@@ -42,4 +42,5 @@ def _parse_duration(field: Duration, text: str) -> int:
     milliseconds = field.parse(trim(text))
     if milliseconds is None:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_text}")
+    warn_of_missing_unit(text)
     return milliseconds

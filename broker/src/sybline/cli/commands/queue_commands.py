@@ -8,6 +8,7 @@ from functools import partial
 from shlex import quote
 from typing import Any, Final
 
+from sybline.cli.arguments import print_lines
 from sybline.cli.commands.queue_texts import (
     NOBODY,
     describe_access,
@@ -79,11 +80,14 @@ def _read_options(arguments: Namespace) -> QueueOptions:
 
 async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:
     try:
-        return await client.call_with_retries(method, request)
+        response = await client.call_with_retries(method, request)
     except CallFailed as error:
         if method in OPTION_METHODS and error.failure.code == "UNIMPLEMENTED":
             raise CommandFailed(f"{MEMBER_TOO_OLD_TEXT} (MEMBERS_TOO_OLD)") from error
         raise
+    if method in OPTION_METHODS:
+        print_lines(map(escape_controls, response.warnings), kind="warning: ")
+    return response
 
 
 async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from sybline import limits
-from sybline.cli.arguments import add_command, whole_number
+from sybline.cli.arguments import add_command, one_of, whole_number
 from sybline.util.text import trim_path
 
 MEMBERS_MAX = 7
@@ -56,7 +56,7 @@ def add_to(commands: Any) -> None:
         help="listen on all IPv4 addresses instead of loopback, as a container must",
     )
     parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
-    parser.add_argument("--output", choices=("text", "json"), default="text", help="output format (default: text)")
+    parser.add_argument("--output", **one_of(("text", "json")), default="text", help="output format (default: text)")
     parser.add_argument("--restart", action="store_true", help="restart members that crash")
     parser.add_argument("--demo", action="store_true", help="first demonstrate a failover without message loss")
     parser.set_defaults(run=run)

@@ -1,0 +1,34 @@
+"""Warnings about options that are valid, but do not have the effect that their user probably wants."""
+
+from collections.abc import Callable, Iterator
+
+from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
+from sybline.queue_options.options import DEFAULTS, QueueOptions
+
+_BACKOFF = ("retry_factor", "retry_delay_max_ms", "retry_jitter_percent")
+
+
+def find_warnings(
+    options: QueueOptions, *, has_exchange: Callable[[str], bool], has_route: Callable[[str, str], bool]
+) -> Iterator[str]:
+    """Yield the warnings about all options of a queue.
+
+    These are no errors, because the missing part may be created next.
+
+    Args:
+        options: The options.
+        has_exchange: Returns whether an exchange exists.
+        has_route: Returns whether a dead letter with this exchange and routing key reaches a queue.
+    """
+    options = options.completed()
+    for name in _BACKOFF:
+        if not options.retry_delay_ms and getattr(options, name) != getattr(DEFAULTS, name):
+            yield f"{name} has no effect without a retry delay"
+    exchange, key = options.dead_letter_exchange or "", options.dead_letter_routing_key or ""
+    fate = f"so dead letters are {'deleted' if options.drop_unroutable_dead_letters else 'parked'} until"
+    if exchange and exchange != BY_QUEUE_NAME and exchange not in PREDECLARED and not has_exchange(exchange):
+        yield f"the dead-letter exchange {exchange} does not exist, {fate} it does"
+    elif key and not has_route(exchange, key):
+        yield f"the dead-letter routing key {key} reaches no queue, {fate} it does"
+    elif options.drop_unroutable_dead_letters and not (exchange or key):
+        yield "drop_unroutable_dead_letters has no effect without a dead-letter exchange or routing key"

@@ -1,0 +1,19 @@
+"""The one reader of enumerations: `drop_oldest`, `drop-oldest`, `DROP_OLDEST` and `dropOldest` are the same word."""
+
+from collections.abc import Iterable
+from typing import TypeVar
+
+_Value = TypeVar("_Value")
+
+
+def fold(word: str) -> str:
+    """Return a word without its case and its separators."""
+    return word.strip().lower().replace("-", "").replace("_", "")
+
+
+def to_choice(value: _Value, choices: Iterable[str]) -> _Value | str:
+    """Return the choice that a text spells. Any other value is left to the caller's checks."""
+    if not isinstance(value, str):
+        return value
+    folded = fold(value)
+    return next((choice for choice in choices if fold(choice) == folded), value)
