@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from tests.support import s3_server
@@ -51,12 +52,13 @@ class Store:
 
     location: str
     endpoint: str = ""
+    program: Path = SYBLINE
 
     async def start(self, *arguments: str, flag: str, environment: Mapping[str, str] | None = None) -> Running:
         """Start a command on this store, with JSON output."""
         assert self.endpoint or not self.location.startswith("s3:"), "never Amazon's endpoint"
         process = await asyncio.create_subprocess_exec(
-            str(SYBLINE),
+            str(self.program),
             *arguments,
             *(flag, self.location, "--output", "json"),
             *(("--endpoint", self.endpoint) if self.endpoint else ()),
@@ -80,12 +82,16 @@ class Store:
         """Take a backup that must succeed, and return its result."""
         return succeeded(await (await self.start_backup(cluster, *more)).end())
 
+    async def run(self, *arguments: str) -> Ended:
+        """Run a subcommand of `sybline backup`."""
+        return await (await self.start("backup", *arguments, flag="--from")).end()
+
     async def ids(self) -> Sequence[str]:
         """Return the ids that `sybline backup list` prints."""
-        return [each["id"] for each in succeeded(await (await self.start("backup", "list", flag="--from")).end())]
+        return [each["id"] for each in succeeded(await self.run("list"))]
 
     async def verify(self, backup: str = "all") -> Ended:
-        return await (await self.start("backup", "verify", "--backup", backup, flag="--from")).end()
+        return await self.run("verify", "--backup", backup)
 
     async def restore(self, member: Member, *more: str, **environment: str) -> Ended:
         """Restore with the settings of a member."""

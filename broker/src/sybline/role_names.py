@@ -1,4 +1,8 @@
-"""The name of a user's own role, which members, commands and the operator agree on."""
+"""The names of roles that members, commands and the operator agree on."""
+
+from typing import Final
+
+ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 
 
 def own_role(username: str) -> str:

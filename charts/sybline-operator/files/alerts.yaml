@@ -136,6 +136,12 @@ groups:
         annotations:
           summary: "The dead letters of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or missing"
           runbook_url: docs/administration.md#dead-letters
+      - alert: SyblineFileDamaged
+        expr: max by (namespace, pod) (sybline_damaged_files) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file, and cannot start again"
+          runbook_url: docs/operations/storage.md#a-damaged-file
       - alert: SyblineMemberDamaged
         expr: increase(sybline_apply_errors_total[15m]) > 0
         labels: {severity: critical}

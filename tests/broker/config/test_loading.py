@@ -147,6 +147,7 @@ VALUES = {  # as written: as shown again
     "tls.peer_identity": ("spiffe://prod/sybline", "spiffe://prod/sybline"),
     "tls.check_s": ("0.5", "0.5"),
     "storage.compress_cold": ("on", "true"),
+    "storage.scrub_interval_s": ("2.5", "2.5"),
     "metrics.require_client_cert": ("on", "true"),
     "rest.enabled": ("off", "false"),
     "rest.on_http_port": ("off", "false"),

@@ -405,6 +405,13 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: SyblineFileDamaged
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/storage.md#a-damaged-file
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file, and cannot start again'
+      expr: max by (namespace, pod) (sybline_damaged_files) > 0
+      labels:
+        severity: critical
     - alert: SyblineMemberDamaged
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts

@@ -1,27 +1,38 @@
 """The manifest of a backup: where it is from, and the chunks of its files. A backup exists once its manifest does."""
 
 import hashlib
-from collections.abc import Iterator
+import hmac
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
+from sybline.backup.encryption import Cipher, EncryptionKey
 from sybline.backup.store import BackupError
 
 FORMAT_VERSION: Final = 1
+ENCRYPTED_FORMAT_VERSION: Final = 2  # Release 0.3.0 would take its chunks for damaged ones.
+_ID_TIME: Final = "%Y%m%dT%H%M%S%z"
 Sha256 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
 class BackedUpFile(Struct, frozen=True):
-    """A file of the snapshot, as the checksums and sizes of its chunks."""
+    """A file of the snapshot, as the names and sizes of its chunks."""
 
     name: str
     chunks: tuple[tuple[Sha256, int], ...]
 
 
-class Manifest(Struct, frozen=True):
+class BackupOrigin(Struct, frozen=True):
+    """The cluster that a restored or recovered one has its data from, and the last entry that it took over."""
+
+    cluster_uid: str
+    index: int
+
+
+class Manifest(Struct, frozen=True, omit_defaults=True):
     """One backup."""
 
     time_ms: int  # The backup has everything that was confirmed before this time.
@@ -31,8 +42,11 @@ class Manifest(Struct, frozen=True):
     index: int
     term: int
     state_version: int
-    pepper_checks: tuple[str, ...]  # in hex
+    pepper_checks: tuple[str, ...]  # see `name_pepper_checks`
     files: tuple[BackedUpFile, ...]
+    origin: BackupOrigin | None = None
+    key_id: str = ""  # empty without encryption
+    is_checked: bool = False  # Every record was verified when it was copied, which release 0.3.0 did not do.
 
     @property
     def time(self) -> datetime:
@@ -48,11 +62,11 @@ class Manifest(Struct, frozen=True):
         return sum(size for _, size in self.chunks())
 
     def chunks(self) -> Iterator[tuple[str, int]]:
-        """Yield checksum and size of each chunk."""
+        """Yield name and size of each chunk."""
         for file in self.files:
             yield from file.chunks
 
-    def summary(self) -> dict[str, str | int]:
+    def summary(self) -> dict[str, object]:
         """Return what commands print as JSON."""
         return {
             "id": self.id,
@@ -65,30 +79,60 @@ class Manifest(Struct, frozen=True):
         }
 
 
-class _Envelope(Struct):
+class Listed(Struct, frozen=True):
+    """A backup in a listing. Its key tells its time and log index, even if its manifest is unreadable."""
+
+    id: str
+    cluster_uid: str
+    key: str
+    manifest: Manifest | None
+    problem: str = ""  # why there is no manifest
+
+    @property
+    def time(self) -> datetime:
+        return datetime.strptime(self.id.partition("-")[0], _ID_TIME)  # noqa: DTZ007 - the format has the zone
+
+    @property
+    def index(self) -> int:
+        return int(self.id.partition("-")[2])
+
+
+def name_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
+    """Return pepper checks as a manifest has them. An empty one stands for no pepper."""
+    return tuple(cipher.name(each.hex()) if each else "" for each in checks)
+
+
+class _Envelope(Struct, omit_defaults=True):
     format: int
     sha256: str
     backup: msgspec.Raw
+    hmac: str = ""  # of an encrypted backup, whose manifest stays readable for listing and pruning
 
 
-def encode_manifest(manifest: Manifest) -> bytes:
-    """Return the manifest as JSON with a checksum."""
+def encode_manifest(manifest: Manifest, key: EncryptionKey | None) -> bytes:
+    """Return the manifest as JSON with a checksum, signed if there is a key."""
     content = msgspec.json.encode(manifest)
-    return msgspec.json.encode(_Envelope(FORMAT_VERSION, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
+    version, signature = (ENCRYPTED_FORMAT_VERSION, key.sign(content)) if key else (FORMAT_VERSION, "")
+    return msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content), signature))
 
 
-def decode_manifest(data: bytes) -> Manifest:
-    """Return the manifest in an object.
+def decode_manifest(data: bytes, key: EncryptionKey | None) -> Manifest:
+    """Return the manifest in an object. Its signature is checked if it was made with this key.
 
     Raises:
         BackupError: it is damaged, or of a newer format.
     """
     try:
         envelope = msgspec.json.decode(data, type=_Envelope)
-        if envelope.format != FORMAT_VERSION:
-            raise BackupError(f"its manifest has format {envelope.format}, this program knows {FORMAT_VERSION}")
+        if envelope.format not in (FORMAT_VERSION, ENCRYPTED_FORMAT_VERSION):
+            known = f"this program knows up to {ENCRYPTED_FORMAT_VERSION}"
+            raise BackupError(f"its manifest has format {envelope.format}, {known}")
         if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
             raise BackupError("its manifest fails its checksum")
-        return msgspec.json.decode(envelope.backup, type=Manifest)
+        manifest = msgspec.json.decode(envelope.backup, type=Manifest)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise BackupError(f"its manifest is damaged: {error}") from error
+    signature = key.sign(bytes(envelope.backup)) if key and key.key_id == manifest.key_id else envelope.hmac
+    if not hmac.compare_digest(signature.encode(), envelope.hmac.encode()):
+        raise BackupError("its manifest was changed by someone without the encryption key")
+    return manifest

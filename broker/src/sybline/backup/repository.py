@@ -1,148 +1,150 @@
-"""The backups in one store: their layout, and finding, reading and verifying them.
+"""The backups in one store: their layout, and reading and writing manifests and chunks.
 
     backups/<cluster uid>/<id>.json     manifests
-    chunks/<cluster uid>/<sha256>       file content, which the backups of a cluster share
-    locks/<cluster uid>/<kind>-<random> see `retention.py`
+    chunks/<cluster uid>/<name>         file content, which the backups of a cluster share
+    marks/<cluster uid>/…               see `marks.py`
+    locks/<cluster uid>/…               see `locks.py`
 
 A restored cluster has a new UID, so it never changes or deletes the backups of its predecessor.
 """
 
-import hashlib
+import contextlib
+import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path, PurePosixPath
-from typing import Final, NamedTuple, TypeVar
+from pathlib import Path
+from typing import Final, TypeVar
 
 from sybline import limits
-from sybline.backup.manifest import Manifest, decode_manifest, encode_manifest
-from sybline.backup.store import BackupError, DirectoryStore, MissingObject, ObjectStore
+from sybline.backup.encryption import PLAIN, Cipher, EncryptionKey
+from sybline.backup.manifest import Listed, Manifest, decode_manifest, encode_manifest
+from sybline.backup.marks import BackupMarks
+from sybline.backup.store import (
+    BackupError,
+    DirectoryStore,
+    MissingObject,
+    ObjectInfo,
+    ObjectStore,
+    UnreadableObject,
+    WriteFailed,
+)
 
-LATEST: Final = "latest"
 TRANSFERS_AT_ONCE: Final = 4
+_READS: Final = 2  # of an object that fails its checksum, because the transfer may have damaged it
 _MANIFEST_BYTES_MAX: Final = 256 * limits.MIB  # enough for the chunks of 20 TiB
+_TIME: Final = r"\d{4}(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3])[0-5]\d[0-5]\dZ"
+_MANIFEST_KEY: Final = re.compile(rf"backups/([0-9a-f]{{16}})/({_TIME}-\d{{1,20}})\.json")
+_CHUNK_KEY: Final = re.compile(r"chunks/([0-9a-f]{16})/[0-9a-f]{64}")
 T = TypeVar("T")
 Progress = Callable[[int, int], None]  # Takes the bytes done and the total.
 
 
 class DamagedChunk(BackupError):
-    """A chunk is missing or fails its checksum."""
+    """A chunk is missing or unreadable, or fails its checksum."""
 
 
-class NoBackup(BackupError):
-    """The store is reachable and has no backup at all."""
-
-
-class Listed(NamedTuple):
-    """A backup in a listing."""
-
-    id: str
-    key: str
-    manifest: Manifest | None
-    problem: str = ""  # why there is no manifest
-
-
-def open_repository(location: str, endpoint: str | None = None) -> "Repository":
-    """Return the repository at an s3:// URL or in a directory."""
+def open_store(location: str, endpoint: str | None = None, addressing_style: str | None = None) -> ObjectStore:
+    """Return the store at an s3:// URL or in a directory."""
     if not location.startswith("s3://"):
-        return Repository(DirectoryStore(Path(location)))
+        return DirectoryStore(Path(location))
     from sybline.backup.s3 import S3Store  # boto3 takes long to import
 
-    return Repository(S3Store(location, endpoint))
+    return S3Store(location, endpoint, addressing_style)
 
 
 class Repository:
     """The backups in a store. Every method raises BackupError if the store fails."""
 
-    def __init__(self, store: ObjectStore) -> None:
+    def __init__(self, store: ObjectStore, key: EncryptionKey | None = None) -> None:
         self.store = store
+        self.cipher = key or PLAIN  # for new backups
+        self._key = key
 
     def backups(self, cluster_uid: str = "") -> list[Listed]:
-        """Return the backups of one cluster or of all, oldest first."""
-        found = []
-        for key in self.store.list_objects(f"backups/{cluster_uid}".rstrip("/")):
-            path = PurePosixPath(key)
-            if path.suffix != ".json":
-                continue
+        """Return the backups of one cluster or of all, oldest first. An unreadable one says why."""
+        keys = self.store.list_objects(f"backups/{cluster_uid}".rstrip("/"))
+        found = map_ahead(self._read_manifest, filter(None, map(_MANIFEST_KEY.fullmatch, keys)))
+        return sorted(filter(None, found), key=lambda each: (each.time, each.index))
+
+    def _read_manifest(self, name: re.Match[str]) -> Listed | None:
+        key, cluster_uid, backup = name[0], name[1], name[2]
+        for _ in range(_READS):
             try:
                 data = self.store.get(key, _MANIFEST_BYTES_MAX)
             except MissingObject:  # expired since the listing
-                continue
+                return None
+            except UnreadableObject as error:
+                return Listed(backup, cluster_uid, key, None, str(error))
             try:
-                found.append(Listed(path.stem, key, decode_manifest(data)))
+                return Listed(backup, cluster_uid, key, decode_manifest(data, self._key))
             except BackupError as error:
-                found.append(Listed(path.stem, key, None, str(error)))
-        return sorted(found, key=lambda each: (each.id.partition("-")[0], len(each.id), each.id))
+                problem = str(error)
+        return Listed(backup, cluster_uid, key, None, problem)
 
-    def find(self, wanted: str, *, cluster_id: str = "", preferred: str = "") -> Manifest:
-        """Return the backup with an id, or the latest.
-
-        The latest is that of `cluster_id` if given, otherwise of `preferred`, otherwise of the store's only cluster.
-        An unreadable manifest is never skipped silently, because an older backup lacks messages.
-        """
-        listed, where = self.backups(), self.store.location
-        if not listed:
-            raise NoBackup(f"there is no backup in {where}")
-        clusters = sorted({each.manifest.cluster_id for each in listed if each.manifest})
-        if cluster_id and cluster_id not in clusters:
-            raise BackupError(f"{where} has no backup of cluster {cluster_id}, only of {', '.join(clusters)}")
-        if wanted != LATEST:
-            listed = [each for each in listed if each.id == wanted]
-        elif not cluster_id and preferred in clusters:
-            cluster_id = preferred
-        elif not cluster_id and len(clusters) > 1:
-            raise BackupError(f"{where} has backups of {', '.join(clusters)}: name the source cluster or a backup")
-        listed = [each for each in listed if not each.manifest or cluster_id in ("", each.manifest.cluster_id)]
-        if not listed:
-            raise BackupError(f"there is no backup {wanted} in {where}; `sybline backup list` shows the ids")
-        chosen = listed[-1]
-        if chosen.manifest is None:
-            raise BackupError(f"backup {chosen.id} cannot be used: {chosen.problem}; name another backup")
-        return chosen.manifest
+    def has(self, manifest: Manifest) -> bool:
+        """Return whether a backup still exists."""
+        return _manifest_key(manifest) in self.store.list_objects(f"backups/{manifest.cluster_uid}")
 
     def save(self, manifest: Manifest) -> None:
         """Store a manifest, which completes its backup."""
-        self.store.put(f"backups/{manifest.cluster_uid}/{manifest.id}.json", encode_manifest(manifest))
+        self.store.put(_manifest_key(manifest), encode_manifest(manifest, self._key))
 
-    def chunk_sizes(self, cluster_uid: str) -> dict[str, int]:
-        """Return the stored chunks of a cluster, by checksum."""
-        listed = self.store.list_objects(f"chunks/{cluster_uid}")
-        return {key.rpartition("/")[2]: info.size for key, info in listed.items()}
+    def marks(self, cluster_uid: str) -> BackupMarks:
+        """Return the marks of a cluster's backups and chunks."""
+        return BackupMarks(self.store, cluster_uid)
+
+    def cipher_of(self, manifest: Manifest) -> Cipher:
+        """Return how a backup is stored, or raise BackupError if it needs another key."""
+        if not manifest.key_id:
+            return PLAIN
+        if self._key is None:
+            raise BackupError(f"backup {manifest.id} is encrypted, and no encryption key was given")
+        if self._key.key_id != manifest.key_id:
+            ids = f"needs the key with the id {manifest.key_id}, and this one has {self._key.key_id}"
+            raise BackupError(f"wrong encryption key: backup {manifest.id} {ids}")
+        return self._key
+
+    def chunks(self, cluster_uid: str) -> dict[str, ObjectInfo]:
+        """Return the stored chunks of a cluster, by name."""
+        return {key.rpartition("/")[2]: info for key, info in self.store.list_objects(f"chunks/{cluster_uid}").items()}
+
+    def uids_with_chunks(self) -> set[str]:
+        """Return the cluster UIDs that have chunks."""
+        return {found[1] for key in self.store.list_objects("chunks") if (found := _CHUNK_KEY.fullmatch(key))}
 
     @staticmethod
-    def chunk_key(cluster_uid: str, sha256: str) -> str:
-        return f"chunks/{cluster_uid}/{sha256}"
+    def chunk_key(cluster_uid: str, name: str) -> str:
+        return f"chunks/{cluster_uid}/{name}"
 
-    def read_chunk(self, cluster_uid: str, sha256: str) -> bytes:
-        """Return a verified chunk, or raise DamagedChunk."""
-        key = self.chunk_key(cluster_uid, sha256)
+    def write_chunk(self, cluster_uid: str, name: str, data: bytes) -> None:
+        """Store a chunk. If the store rejects it, an intact copy that it has already is as good."""
+        key = self.chunk_key(cluster_uid, name)
         try:
-            data = self.store.get(key, limits.BACKUP_CHUNK_BYTES + 1)
-        except MissingObject as error:
-            raise DamagedChunk(str(error)) from error
-        if hashlib.sha256(data).hexdigest() != sha256:
-            raise DamagedChunk(f"{self.store.location}/{key} fails its checksum")
-        return data
+            self.store.put(key, self.cipher.seal(name, data))
+        except WriteFailed:
+            with contextlib.suppress(BackupError):
+                self._read(key, name, self.cipher)
+                return
+            raise
 
-    def verify(self, manifests: Iterable[Manifest], progress: Progress) -> dict[str, list[str]]:
-        """Read each chunk of these backups once, and return the problems of each backup by its id."""
-        needs = {each.id: {(each.cluster_uid, *chunk) for chunk in each.chunks()} for each in manifests}
-        chunks = sorted(set().union(*needs.values()))
+    def read_chunk(self, manifest: Manifest, name: str) -> bytes:
+        """Return a verified chunk, or raise DamagedChunk."""
+        return self._read(self.chunk_key(manifest.cluster_uid, name), name, self.cipher_of(manifest))
 
-        def check(chunk: tuple[str, str, int]) -> str:
+    def _read(self, key: str, name: str, cipher: Cipher) -> bytes:
+        for _ in range(_READS):
             try:
-                self.read_chunk(*chunk[:2])
-            except DamagedChunk as error:
-                return str(error)
-            return ""
+                stored = self.store.get(key, limits.BACKUP_CHUNK_BYTES + cipher.overhead_bytes + 1)
+            except UnreadableObject as error:
+                raise DamagedChunk(str(error)) from error
+            if (data := cipher.unseal(name, stored)) is not None:
+                return data
+        raise DamagedChunk(f"{self.store.location}/{key} fails its checksum")
 
-        problems, done, total = {}, 0, sum(size for *_, size in chunks)
-        for chunk, problem in zip(chunks, map_ahead(check, chunks), strict=True):
-            if problem:
-                problems[chunk] = problem
-            done += chunk[2]
-            progress(done, total)
-        return {name: [text for chunk, text in problems.items() if chunk in own] for name, own in needs.items()}
+
+def _manifest_key(manifest: Manifest) -> str:
+    return f"backups/{manifest.cluster_uid}/{manifest.id}.json"
 
 
 Item = TypeVar("Item")

@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
+import hashlib
+import os
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -13,13 +16,16 @@ import msgspec
 from sybline import limits
 from sybline.auth.first_admin import load_or_create_password_file
 from sybline.auth.passwords import PasswordHasher
-from sybline.backup.manifest import Manifest
+from sybline.backup.encryption import Cipher
+from sybline.backup.manifest import Manifest, name_pepper_checks
 from sybline.backup.repository import Progress, Repository, map_ahead
 from sybline.backup.store import BackupError
+from sybline.backup.verify import check_version, describe_damage
 from sybline.config.loader import Loaded
 from sybline.config.member_settings import journal_options, member_settings
 from sybline.errors import FailStop
 from sybline.membership.configuration import (
+    ClusterOrigin,
     Configuration,
     MemberInfo,
     decode_configuration,
@@ -69,6 +75,8 @@ class Restoration:
             draw_cluster_uid(secrets.SystemRandom()),
             voters_awaited=self.voters,
         )
+        if manifest is not None:
+            alone = msgspec.structs.replace(alone, origin=ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index))
         result = {
             "backup": manifest.summary() if manifest else None,
             "cluster_id": identity.cluster_id,
@@ -76,8 +84,9 @@ class Restoration:
             "member": identity.member,
         }
         try:
-            commands = self._first_commands(manifest) if manifest else ()
-            with staging(files, settings.member.data_dir) as staged:
+            commands = self._first_commands(manifest, repository.cipher_of(manifest)) if manifest else ()
+            names = [each.name for each in manifest.files] if manifest else []
+            with staging(files, settings.member.data_dir, names) as staged:
                 if manifest is None:
                     self._open(staged, identity, alone).close()
                 else:
@@ -89,7 +98,7 @@ class Restoration:
                 replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
                 staged.commit()
         except CorruptData as error:
-            raise BackupError(f"the backup is damaged: {error.path.name}: {error.reason}") from error
+            raise BackupError(f"the backup is damaged: {describe_damage(error)}") from error
         except (BadSnapshot, DirectoryInUse, DirectoryNotEmpty, FailStop, OSError) as error:
             raise BackupError(str(error)) from error
         return result
@@ -104,20 +113,19 @@ class Restoration:
             options=journal_options(self.loaded.settings),
         )
 
-    def _first_commands(self, manifest: Manifest) -> Sequence[AnyCommand]:
+    def _first_commands(self, manifest: Manifest, cipher: Cipher) -> Sequence[AnyCommand]:
         """Check that this member can use the backup, and return the commands that the new cluster begins with.
 
         They go through the log, because members that join may replay it from its first entry.
         """
-        if manifest.state_version > versions.KNOWN:
-            raise BackupError(f"backup {manifest.id}: {versions.too_old(manifest.state_version)}")
+        check_version(manifest)
         settings = self.loaded.settings
         hasher = PasswordHasher(
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
         )
         with contextlib.closing(hasher):
-            if not {each.hex() for each in hasher.pepper_checks}.issuperset(manifest.pepper_checks):
+            if not set(name_pepper_checks(hasher.pepper_checks, cipher)).issuperset(manifest.pepper_checks):
                 needs = "the pepper of its cluster" if any(manifest.pepper_checks) else "no pepper"
                 raise BackupError(f"wrong pepper (passwords.pepper): backup {manifest.id} needs {needs}")
             admin = settings.admin
@@ -129,19 +137,28 @@ class Restoration:
 
 
 def _download(repository: Repository, manifest: Manifest, staged: StagedRestore, progress: Progress) -> None:
-    files, done, total = RealFiles(), 0, manifest.total_bytes
-    needed, free = total + limits.RESTORE_HEADROOM_BYTES, files.free_bytes(staged.root)
+    """Write the files of a backup. Chunks that an interrupted restore has written are kept if they are intact."""
+    files, total, cipher = RealFiles(), manifest.total_bytes, repository.cipher_of(manifest)
+    missing: list[tuple[Path, int, str, int]] = []
+    for backed_up in manifest.files:
+        path, offset = staged.path_of(backed_up.name), 0
+        with contextlib.closing(files.open(path) if path.exists() else files.create(path)) as file:
+            for name, size in backed_up.chunks:
+                if cipher.name(hashlib.sha256(file.read_at(offset, size)).hexdigest()) != name:
+                    missing.append((path, offset, name, size))
+                offset += size
+            os.truncate(path, min(offset, file.size()))
+    done = total - sum(size for *_, size in missing)
+    needed, free = total - done + limits.RESTORE_HEADROOM_BYTES, files.free_bytes(staged.root)
     if free < needed:
         raise BackupError(f"{staged.root.parent} has {free:,} bytes free, and backup {manifest.id} needs {needed:,}")
-    chunks = map_ahead(partial(repository.read_chunk, manifest.cluster_uid), (each for each, _ in manifest.chunks()))
-    for backed_up in manifest.files:
-        with contextlib.closing(files.create(staged.path_of(backed_up.name))) as file:
-            for _ in backed_up.chunks:
-                data = next(chunks)
-                file.write_at(file.size(), [data])
-                done += len(data)
-                progress(done, total)
+    chunks = map_ahead(partial(repository.read_chunk, manifest), (name for _, _, name, _ in missing))
+    for (path, offset, _, size), data in zip(missing, chunks, strict=True):
+        with contextlib.closing(files.open(path, writable=True)) as file:
+            file.write_at(offset, [data])
             file.sync()  # Unwritten pages count against the memory limit of a container.
+        done += size
+        progress(done, total)
 
 
 def _begin_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:

@@ -1,101 +1,163 @@
-"""Deletes expired backups and unused chunks, without harming a backup that is running.
+"""Deletes expired backups and unused chunks. It deletes a backup only while one that is known to restore stays."""
 
-A running backup needs chunks that no manifest names yet. So backups and pruning each write a lock and then look for the
-other kind: at least one of them sees the other. A backup waits, and pruning is left to the next backup. A lock that is
-not renewed expires by the store's clock, so a killed process blocks nothing for long.
-"""
+from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
 
-import contextlib
-import secrets
-import time
-from typing import Final, Literal
-
+from sybline.backup.history import by_cluster_uid
+from sybline.backup.locks import StoreLock
+from sybline.backup.manifest import Listed
 from sybline.backup.repository import Repository
-from sybline.backup.store import BackupError
+from sybline.backup.store import BackupError, WriteFailed
+from sybline.backup.verify import NotVerifiable, Verifier
+from sybline.clock import SystemClock
 
-Kind = Literal["backup", "prune"]
-LOCK_S: Final[dict[str, float]] = {"backup": 900.0, "prune": 300.0}  # longer than a request with all its retries
-_RENEW_S: Final = 20.0
-
-
-class StoreLock:
-    """Announces a backup or a pruning to the others that use the store."""
-
-    def __init__(self, repository: Repository, cluster_uid: str, kind: Kind) -> None:
-        self._store = repository.store
-        self._folder = f"locks/{cluster_uid}"
-        self._key = f"{self._folder}/{kind}-{secrets.token_hex(8)}"
-        self._kind = kind
-        self._renewed_s: float | None = None
-
-    def hold(self) -> None:
-        """Write the lock, or renew it if that is due.
-
-        Raises:
-            BackupError: the store failed, or this process was paused for so long that the lock may have expired.
-        """
-        now_s = time.monotonic()
-        if self._renewed_s is not None and now_s - self._renewed_s > LOCK_S[self._kind] / 2:
-            raise BackupError(f"the lock {self._key} was not renewed in time")
-        if self._renewed_s is None or now_s - self._renewed_s > _RENEW_S:
-            self._store.put(self._key, self._kind.encode())
-            self._renewed_s = now_s
-
-    def is_held_by(self, kind: Kind) -> bool:
-        """Return whether a lock of this kind is held. Expired locks are deleted."""
-        self.hold()
-        locks = self._store.list_objects(self._folder)
-        if self._key not in locks:
-            raise BackupError(f"{self._store.location} does not list {self._key}, which was just written")
-        is_held = False
-        for key, info in locks.items():
-            if key.startswith(f"{self._folder}/{kind}-"):
-                if locks[self._key].modified_s - info.modified_s <= LOCK_S[kind]:
-                    is_held = True
-                else:
-                    self._delete(key)
-        return is_held
-
-    def release(self) -> None:
-        """Delete the lock."""
-        if self._renewed_s is not None:
-            self._delete(self._key)
-
-    def _delete(self, key: str) -> None:
-        with contextlib.suppress(BackupError):  # a lock that stays behind expires
-            self._store.delete(key)
+_FAILURES_MAX: Final = 10  # After so many rejected deletions, the store is taken to reject the rest too.
 
 
-def prune(repository: Repository, cluster_uid: str, keep: int | None) -> int:
-    """Keep the newest `keep` backups of a cluster, or all, and delete the rest. Return how many were deleted.
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """Which backups stay: those that either rule keeps, and pinned ones. Without a rule, all stay."""
 
-    Raises:
-        BackupError: something could not be deleted. All remaining backups are complete.
-    """
-    listed = repository.backups(cluster_uid)
-    # By log index, because the clock of the machine that took a backup may have been wrong.
-    good = sorted((each.manifest.index, each.id) for each in listed if each.manifest)
-    expired = []
-    if keep is not None and len(good) >= keep:
-        kept = {name for _, name in good[-keep:]}
-        expired = [each for each in listed if each.id not in kept and (each.manifest or each.id < min(kept))]
-    for each in expired:
-        repository.store.delete(each.key)
-    lock = StoreLock(repository, cluster_uid, "prune")
+    keep: int | None = None  # the newest ones that are neither pinned nor known to be damaged
+    keep_for_ms: int | None = None
+
+
+@dataclass(slots=True)
+class Pruned:
+    """What was deleted, and what could not be."""
+
+    deleted: list[Listed] = field(default_factory=list)
+    freed_bytes: int = 0
+    problems: list[str] = field(default_factory=list)
+    is_deferred: bool = False  # Unused chunks stay, because a backup is running or was killed a short time ago.
+
+
+class Pruning:
+    """One pruning of a cluster UID's backups. Whatever fails, all remaining backups are complete."""
+
+    def __init__(self, repository: Repository, cluster_uid: str, notify: Callable[[str], None]) -> None:
+        """Raise BackupError if the store is unreachable, as every method does."""
+        self._repository = repository
+        self._cluster_uid = cluster_uid
+        self._notify = notify
+        self.marks = repository.marks(cluster_uid)
+        self.result = Pruned()
+
+    def run(self, policy: Policy, *, spare: Container[str] = ()) -> Pruned:
+        """Delete the expired backups, and the unused chunks that are not in `spare`."""
+        return self.delete(self.expired(policy), spare=spare)
+
+    def expired(self, policy: Policy) -> list[Listed]:
+        """Return the backups that may go. If no remaining one is verified, this verifies them, the newest first."""
+        listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
+        expired = self._past_policy(listed, policy)
+        if not expired:
+            return []
+        keys = {each.key for each in expired}
+        newest_first = listed[::-1]
+        verified = self._find_verified([each for each in newest_first if each.key not in keys])
+        verified = verified or self._find_verified([each for each in newest_first if each.key in keys])
+        if verified is None:
+            self.result.problems.append("no backup is deleted, because none is known to restore")
+            return []
+        return [each for each in self._past_policy(listed, policy) if each.key != verified.key]
+
+    def _past_policy(self, listed: Sequence[Listed], policy: Policy) -> list[Listed]:
+        unpinned = [each for each in listed if not self.marks.has(each.id, "pinned")]
+        good = [each for each in unpinned if each.manifest and self.marks.health(each.manifest) != "damaged"]
+        count = policy.keep or 1
+        if policy == Policy() or len(good) < count:
+            return []
+        older = unpinned[: unpinned.index(good[-count])]
+        if policy.keep_for_ms is None:
+            return older
+        return [each for each in older if SystemClock().wall_ms() - each.time.timestamp() * 1000 > policy.keep_for_ms]
+
+    def _find_verified(self, listed: Sequence[Listed]) -> Listed | None:
+        readable = [(each, each.manifest) for each in listed if each.manifest]
+        stored = {name for name, info in self._repository.chunks(self._cluster_uid).items() if not info.is_archived}
+        for each, manifest in readable:
+            if self.marks.health(manifest) == "verified" and stored.issuperset(name for name, _ in manifest.chunks()):
+                return each
+        verifier = Verifier(self._repository, self.marks, lambda *_: None, self._notify)
+        for each, manifest in readable:
+            if self.marks.health(manifest) == "damaged":
+                continue
+            self._notify(f"verifying backup {each.id} before older ones are deleted")
+            try:
+                if not (problems := verifier.verify(manifest)):
+                    return each
+                self.result.problems.append(f"backup {each.id} is damaged: {problems[0]}")
+            except NotVerifiable as error:
+                self.result.problems.append(str(error))
+        return None
+
+    def delete(self, backups: Sequence[Listed], *, spare: Container[str] = ()) -> Pruned:
+        """Delete these backups, and then the chunks that no backup needs."""
+        gone = set(self._delete_objects(each.key for each in backups))
+        self.result.deleted += [each for each in backups if each.key in gone]
+        if self._find_unused(spare) or gone:  # Otherwise the lock would be all that is written.
+            lock = StoreLock(self._repository.store, self._cluster_uid, "prune")
+            try:
+                self._delete_unused_chunks(lock, spare)
+            finally:
+                lock.release()
+        return self.result
+
+    def _find_unused(self, spare: Container[str]) -> dict[str, int]:
+        """Return the size of each unused chunk, the oldest first, because a bucket may protect the recent ones."""
+        stored = self._repository.chunks(self._cluster_uid)
+        for each in self._repository.backups(self._cluster_uid):
+            if each.manifest is None:
+                text = f"unused chunks stay until the unreadable backup {each.id} is deleted: {each.problem}"
+                self.result.problems += [] if text in self.result.problems else [text]
+                return {}
+            for name, _ in each.manifest.chunks():
+                stored.pop(name, None)
+        ordered = sorted(stored.items(), key=lambda each: each[1].modified_s)
+        return {name: info.size for name, info in ordered if name not in spare}
+
+    def _delete_unused_chunks(self, lock: StoreLock, spare: Container[str]) -> None:
+        while not (is_locked := _try_to_hold(lock)) or not lock.is_held_by("backup"):
+            # In a store that is too full for a lock, no backup can begin. Make room with one chunk at a time.
+            if not is_locked and lock.is_held_by("backup"):
+                break
+            unused = self._find_unused(spare)
+            sizes = {self._repository.chunk_key(self._cluster_uid, name): size for name, size in unused.items()}
+            gone = self._delete_objects(sizes if is_locked else list(sizes)[:1], lock.hold if is_locked else None)
+            self.result.freed_bytes += sum(sizes[key] for key in gone)
+            if is_locked:
+                self._delete_unused_marks()
+            if is_locked or not gone:
+                return
+        self.result.is_deferred = True
+
+    def _delete_unused_marks(self) -> None:
+        subjects = set(self._repository.chunks(self._cluster_uid))
+        for each in self._repository.backups(self._cluster_uid):
+            subjects |= {each.id, *(name for name, _ in (each.manifest.chunks() if each.manifest else ()))}
+        self.marks.keep_only(subjects)
+
+    def _delete_objects(self, keys: Iterable[str], before_each: Callable[[], None] | None = None) -> list[str]:
+        gone, failures = [], []
+        for key in keys:
+            if before_each is not None:
+                before_each()
+            try:
+                self._repository.store.delete(key)
+                gone.append(key)
+            except BackupError as error:
+                failures.append(str(error))
+                if len(failures) >= _FAILURES_MAX:
+                    break
+        self.result.problems += failures[:1]
+        return gone
+
+
+def _try_to_hold(lock: StoreLock) -> bool:
     try:
-        if not lock.is_held_by("backup"):
-            _delete_unused_chunks(repository, cluster_uid, lock)
-    finally:
-        lock.release()
-    return len(expired)
-
-
-def _delete_unused_chunks(repository: Repository, cluster_uid: str, lock: StoreLock) -> None:
-    unused = set(repository.chunk_sizes(cluster_uid))
-    for each in repository.backups(cluster_uid):
-        if each.manifest is None:
-            raise BackupError(f"unused chunks stay while backup {each.id} is unreadable: {each.problem}")
-        unused.difference_update(sha256 for sha256, _ in each.manifest.chunks())
-    for sha256 in sorted(unused):
         lock.hold()
-        repository.store.delete(repository.chunk_key(cluster_uid, sha256))
+    except WriteFailed:
+        return False
+    return True

@@ -15,8 +15,16 @@ class BackupError(Exception):
     """A backup, a verification or a restore failed. The text is one line for the user."""
 
 
-class MissingObject(BackupError):
+class UnreadableObject(BackupError):
+    """The store responds, but does not return this object. It may return others."""
+
+
+class MissingObject(UnreadableObject):
     """The store has no object with this key."""
+
+
+class WriteFailed(BackupError):
+    """The store responds, but does not take this object. It may be full."""
 
 
 class ObjectInfo(NamedTuple):
@@ -24,6 +32,7 @@ class ObjectInfo(NamedTuple):
 
     size: int
     modified_s: float  # by the store's clock
+    is_archived: bool = False  # It cannot be read until it is retrieved.
 
 
 class ObjectStore(Protocol):
@@ -35,7 +44,7 @@ class ObjectStore(Protocol):
         """Store an object atomically and durably."""
 
     def get(self, key: str, bytes_max: int) -> bytes:
-        """Return an object, cut off after `bytes_max` bytes, or raise MissingObject."""
+        """Return an object, cut off after `bytes_max` bytes, or raise UnreadableObject."""
 
     def delete(self, key: str) -> None:
         """Delete an object if it exists."""
@@ -55,7 +64,7 @@ class DirectoryStore(ObjectStore):
     def put(self, key: str, data: bytes) -> None:
         path = self._root / key
         temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")  # two backups may store the same key
-        with self._reporting("write", key):
+        with self._reporting("write", key, WriteFailed):
             make_durably(self._files, path.parent)
             try:
                 with contextlib.closing(self._files.create(temporary)) as file:
@@ -67,7 +76,7 @@ class DirectoryStore(ObjectStore):
             self._files.sync_directory(path.parent)
 
     def get(self, key: str, bytes_max: int) -> bytes:
-        with self._reporting("read", key):
+        with self._reporting("read", key, UnreadableObject):
             try:
                 with contextlib.closing(self._files.open(self._root / key)) as file:
                     return file.read_at(0, min(bytes_max, file.size()))
@@ -95,8 +104,8 @@ class DirectoryStore(ObjectStore):
                     yield f"{folder}/{entry.name}", ObjectInfo(found.st_size, found.st_mtime)
 
     @contextlib.contextmanager
-    def _reporting(self, verb: str, key: str) -> Iterator[None]:
+    def _reporting(self, verb: str, key: str, kind: type[BackupError] = BackupError) -> Iterator[None]:
         try:
             yield
         except OSError as error:
-            raise BackupError(f"cannot {verb} {self._root / key}: {error.strerror}") from error
+            raise kind(f"cannot {verb} {self._root / key}: {error.strerror}") from error

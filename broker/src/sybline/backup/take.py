@@ -1,4 +1,4 @@
-"""Takes one backup: copies the chunks of a member's snapshot that the store lacks, then writes the manifest."""
+"""Takes one backup: chooses a member, copies its snapshot, writes the manifest, and applies the retention."""
 
 import asyncio
 import contextlib
@@ -7,20 +7,22 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from sybline import limits
-from sybline.backup.manifest import BackedUpFile, Manifest
-from sybline.backup.repository import TRANSFERS_AT_ONCE, Progress, Repository
-from sybline.backup.retention import LOCK_S, StoreLock, prune
+from sybline.backup.copying import Pacer, SnapshotCopy, Uploads
+from sybline.backup.locks import LOCK_S, StoreLock
+from sybline.backup.manifest import BackedUpFile, BackupOrigin, Listed, Manifest, name_pepper_checks
+from sybline.backup.repository import Progress, Repository
+from sybline.backup.retention import Policy, Pruning
 from sybline.backup.source import Candidate, SnapshotReader, SourceLost, find_candidates, open_snapshot
-from sybline.backup.store import BackupError
+from sybline.backup.store import BackupError, WriteFailed
+from sybline.backup.verify import describe_damage
 from sybline.client.access import Access
-from sybline.client.connection import Connection
+from sybline.client.connection import Connection, Metadata
 from sybline.client.errors import BrokerError
 from sybline.clock import SystemClock
+from sybline.storage.errors import CorruptData
 
 ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
-_CHECKSUM_SPEEDUP: Final = 8  # Comparing a chunk costs the member no network and little time on its event loop.
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +30,9 @@ class BackupOptions:
     """How to take a backup."""
 
     bytes_per_s: float
-    keep: int | None = None  # None keeps all backups.
+    policy: Policy
     is_full: bool = False  # Upload every chunk, which repairs damaged ones.
+    is_pinned: bool = False
     login_s: float = 30.0
 
 
@@ -40,25 +43,12 @@ class TakenBackup:
     manifest: Manifest
     uploaded_bytes: int
     expired: int  # the number of older backups that were deleted
-    warning: str  # why pruning failed; the backup is complete nevertheless
-
-
-class _Pacer:
-    """Limits the rate. Time spent waiting for something else is not made up for by a burst."""
-
-    def __init__(self, bytes_per_s: float) -> None:
-        self._bytes_per_s = bytes_per_s
-        self._next_s = 0.0
-
-    async def take(self, size: int) -> None:
-        now_s = asyncio.get_running_loop().time()
-        begins_s = max(now_s, self._next_s)
-        self._next_s = begins_s + size / self._bytes_per_s
-        await asyncio.sleep(begins_s - now_s)
+    remaining: list[Listed] | None  # the cluster UID's backups, or None if the store has failed
+    warning: str  # The backup is complete nevertheless.
 
 
 class BackupRun:
-    """One run of `sybline backup`. If its source fails, it starts again on another member."""
+    """One run of `sybline backup`. If its source fails or is damaged, it starts again on another member."""
 
     def __init__(
         self,
@@ -74,30 +64,71 @@ class BackupRun:
         self._options = options
         self._progress = progress
         self._notify = notify
-        self._pacer = _Pacer(options.bytes_per_s)
+        self._pacer = Pacer(options.bytes_per_s)
         self._failures = Counter[str]()  # by address
-        self._uploaded_bytes = 0
+        self._damaged: dict[int, str] = {}  # by member
+        self._cluster_uid = ""
+        self._needed: set[str] = set()  # the chunks of the last attempt
+        self._uploaded_bytes = self._expired = 0
+        self._warnings: list[str] = []
 
     async def run(self) -> TakenBackup:
         """Take the backup, and apply the retention.
 
         Raises:
-            BackupError: there is no new backup. Earlier backups are unchanged.
+            BackupError: there is no new backup that restores.
         """
-        for attempt in range(1, ATTEMPTS + 1):
+        try:
+            manifest = await self._take()
+        except WriteFailed as error:
+            await self._make_room(error)
+            manifest = await self._take()
+        remaining = await asyncio.to_thread(self._prune)
+        if remaining is not None and await asyncio.to_thread(self._is_damaged, manifest):
+            self._notify(f"backup {manifest.id} reuses chunks that are damaged in the store; replacing them")
+            manifest = await self._take()
+            remaining = await asyncio.to_thread(self._prune)
+            if remaining is not None and await asyncio.to_thread(self._is_damaged, manifest):
+                raise BackupError(f"the store does not return what it was given: {self._warnings[-1]}")
+        warning = "; ".join(dict.fromkeys([*self._damaged.values(), *self._warnings]))
+        return TakenBackup(manifest, self._uploaded_bytes, self._expired, remaining, warning)
+
+    async def _make_room(self, error: WriteFailed) -> None:
+        """Apply the retention to a store that may be full. Servers do not agree on an error code for that."""
+
+        def prune() -> int:
+            pruning = Pruning(self._repository, self._cluster_uid, self._notify)
+            pruned = pruning.run(self._options.policy, spare=self._needed)
+            self._expired += len(pruned.deleted)
+            return pruned.freed_bytes
+
+        with contextlib.suppress(BackupError):  # The first error says more.
+            if await asyncio.to_thread(prune):
+                self._notify(f"{error}; trying again without expired backups and unused chunks")
+                return
+        raise BackupError(f"{error}; if the store is full, `sybline backup prune` makes room") from error
+
+    def _prune(self) -> list[Listed] | None:
+        try:
+            pruned = Pruning(self._repository, self._cluster_uid, self._notify).run(self._options.policy)
+            self._expired += len(pruned.deleted)
+            self._warnings += [f"pruning: {each}" for each in pruned.problems]
+            return self._repository.backups(self._cluster_uid)
+        except BackupError as error:
+            self._warnings.append(f"pruning failed: {error}")
+            return None
+
+    def _is_damaged(self, manifest: Manifest) -> bool:
+        return self._repository.marks(self._cluster_uid).health(manifest) == "damaged"
+
+    async def _take(self) -> Manifest:
+        for attempt in range(1, ATTEMPTS):
             try:
-                manifest = await self._attempt()
-                break
+                return await self._attempt()
             except SourceLost as error:
-                if attempt == ATTEMPTS:
-                    raise
                 self._notify(f"{error}; trying again")
                 await asyncio.sleep(_RETRY_S * attempt)
-        try:
-            expired = await asyncio.to_thread(prune, self._repository, manifest.cluster_uid, self._options.keep)
-        except BackupError as error:
-            return TakenBackup(manifest, self._uploaded_bytes, 0, f"pruning failed: {error}")
-        return TakenBackup(manifest, self._uploaded_bytes, expired, "")
+        return await self._attempt()
 
     async def _attempt(self) -> Manifest:
         connection = Connection(self._access, patience_s=self._options.login_s, is_in_order=True)
@@ -107,90 +138,87 @@ class BackupRun:
                 metadata = (await connection.session()).metadata
             except BrokerError as error:
                 raise BackupError(f"cannot log in at {', '.join(self._access.addresses)}: {error}") from error
-            source = await self._choose(await find_candidates(self._access, metadata))
-            lock = StoreLock(self._repository, source.cluster_uid, "backup")
+            candidates = await find_candidates(self._access, metadata)
+            if len({each.cluster_uid for each in candidates}) > 1:
+                raise BackupError(f"{', '.join(each.address for each in candidates)} belong to different clusters")
+            self._cluster_uid = candidates[0].cluster_uid
+            lock = StoreLock(self._repository.store, self._cluster_uid, "backup")
             stack.push_async_callback(asyncio.to_thread, lock.release)
             await self._wait_for_pruning(lock)
-            stored = await asyncio.to_thread(self._repository.chunk_sizes, source.cluster_uid)
-            time_ms = SystemClock().wall_ms()
-            try:
-                async with open_snapshot(source.address, self._access, metadata) as reader:
-                    found = reader.description
-                    if f"{found.cluster_uid:016x}" != source.cluster_uid:
-                        raise SourceLost(f"{source.address} now belongs to another cluster")
-                    self._notify(f"reading member {found.member} at {source.address}, as of entry {found.index}")
-                    files = await self._copy(reader, source.cluster_uid, {} if self._options.is_full else stored, lock)
-            except SourceLost:
-                self._failures[source.address] += 1
-                raise
-            manifest = Manifest(
-                time_ms=time_ms,
-                cluster_id=found.cluster_id,
-                cluster_uid=source.cluster_uid,
-                member=found.member,
-                index=found.index,
-                term=found.term,
-                state_version=found.state_version,
-                pepper_checks=tuple(each.hex() for each in found.pepper_checks),
-                files=files,
-            )
-            await asyncio.to_thread(self._complete, manifest, lock)
-        return manifest
+            listed = await asyncio.to_thread(self._repository.backups, self._cluster_uid)
+            earlier = [each.manifest for each in listed if each.manifest]
+            if earlier and earlier[-1].key_id and not self._repository.cipher.key_id:
+                self._warnings.append(f"this backup is not encrypted, although {earlier[-1].id} is")
+            return await self._back_up(self._choose(candidates, earlier), metadata, lock, earlier)
 
-    async def _choose(self, candidates: list[Candidate]) -> Candidate:
+    def _choose(self, candidates: list[Candidate], earlier: list[Manifest]) -> Candidate:
         """Prefer the source of the last backup, because the files of members differ; otherwise a follower."""
-        if len({each.cluster_uid for each in candidates}) > 1:
-            raise BackupError(f"{', '.join(each.address for each in candidates)} belong to different clusters")
-        earlier = []
-        with contextlib.suppress(BackupError):  # A new directory does not exist yet. Other errors recur at the lock.
-            earlier = await asyncio.to_thread(self._repository.backups, candidates[0].cluster_uid)
-        last = next((each.manifest.member for each in reversed(earlier) if each.manifest), 0)
-        return min(candidates, key=lambda each: (self._failures[each.address], each.member != last, each.leads))
+        sound = [each for each in candidates if each.member not in self._damaged]
+        if not sound:
+            raise BackupError(f"no member with intact files is ready: {'; '.join(self._damaged.values())}")
+        last = earlier[-1].member if earlier else 0
+        return min(sound, key=lambda each: (self._failures[each.address], each.member != last, each.leads))
 
     async def _wait_for_pruning(self, lock: StoreLock) -> None:
         ends_s = asyncio.get_running_loop().time() + 2 * LOCK_S["prune"]
-        while await asyncio.to_thread(lock.is_held_by, "prune"):
+        while True:
+            await asyncio.to_thread(lock.hold)
+            if not await asyncio.to_thread(lock.is_held_by, "prune"):
+                return
             if asyncio.get_running_loop().time() > ends_s:
                 raise BackupError("another process is still deleting expired backups; try again later")
             self._notify("waiting for another process that deletes expired backups")
             await asyncio.sleep(5 * _RETRY_S)
 
-    async def _copy(
-        self, reader: SnapshotReader, cluster_uid: str, stored: dict[str, int], lock: StoreLock
-    ) -> tuple[BackedUpFile, ...]:
-        files, done, total = [], 0, sum(file.bytes for file in reader.description.files)
-        uploads: list[asyncio.Future[None]] = []
+    async def _back_up(
+        self, source: Candidate, metadata: Metadata, lock: StoreLock, earlier: list[Manifest]
+    ) -> Manifest:
+        uid, is_full = self._cluster_uid, self._options.is_full
+        uploads = await asyncio.to_thread(Uploads, self._repository, uid, lock, is_full=is_full)
+        checked = {file for each in earlier if each.is_checked and not is_full for file in each.files}
+        time_ms, self._needed = SystemClock().wall_ms(), set()
         try:
-            for file in reader.description.files:
-                chunks = []
-                for offset in range(0, file.bytes, limits.BACKUP_CHUNK_BYTES):
-                    size = min(limits.BACKUP_CHUNK_BYTES, file.bytes - offset)
-                    await asyncio.to_thread(lock.hold)
-                    sha256 = await reader.checksum(file.name, offset, size)
-                    if stored.get(sha256) == size:
-                        await self._pacer.take(size // _CHECKSUM_SPEEDUP)
-                    else:
-                        data = await reader.read(file.name, offset, size, sha256, self._pacer.take)
-                        key = self._repository.chunk_key(cluster_uid, sha256)
-                        uploads.append(asyncio.ensure_future(asyncio.to_thread(self._repository.store.put, key, data)))
-                        self._uploaded_bytes += size
-                    while uploads and (len(uploads) >= TRANSFERS_AT_ONCE or uploads[0].done()):
-                        await uploads.pop(0)
-                    chunks.append((sha256, size))
-                    done += size
-                    self._progress(done, total)
-                files.append(BackedUpFile(file.name, tuple(chunks)))
-            while uploads:
-                await uploads.pop(0)
+            async with open_snapshot(source.address, self._access, metadata) as reader:
+                found = reader.description
+                if f"{found.cluster_uid:016x}" != uid:
+                    raise SourceLost(f"{source.address} now belongs to another cluster")
+                self._notify(f"reading member {found.member} at {source.address}, as of entry {found.index}")
+                files = await SnapshotCopy(reader, uploads, self._pacer, self._progress, self._needed.add).run(checked)
+        except CorruptData as error:
+            text = f"member {source.member} has a damaged file and should be replaced: {describe_damage(error)}"
+            self._damaged[source.member] = text
+            raise SourceLost(text) from error
+        except SourceLost:
+            self._failures[source.address] += 1
+            raise
         finally:
-            await asyncio.gather(*uploads, return_exceptions=True)  # The first error is on its way already.
-        return tuple(files)
+            self._uploaded_bytes += uploads.uploaded_bytes
+        manifest = self._describe(reader, files, time_ms)
+        await asyncio.to_thread(self._complete, manifest, uploads)
+        return manifest
 
-    def _complete(self, manifest: Manifest, lock: StoreLock) -> None:
-        stored = self._repository.chunk_sizes(manifest.cluster_uid)
-        for sha256, size in manifest.chunks():
-            if stored.get(sha256) != size:
-                key = self._repository.chunk_key(manifest.cluster_uid, sha256)
-                raise BackupError(f"{self._repository.store.location}/{key} was lost during the backup")
-        lock.hold()
+    def _describe(self, reader: SnapshotReader, files: tuple[BackedUpFile, ...], time_ms: int) -> Manifest:
+        found, cipher = reader.description, self._repository.cipher
+        return Manifest(
+            time_ms=time_ms,
+            cluster_id=found.cluster_id,
+            cluster_uid=self._cluster_uid,
+            member=found.member,
+            index=found.index,
+            term=found.term,
+            state_version=found.state_version,
+            pepper_checks=name_pepper_checks(found.pepper_checks, cipher),
+            files=files,
+            origin=BackupOrigin(f"{found.origin_cluster_uid:016x}", found.origin_index)
+            if found.origin_cluster_uid
+            else None,
+            key_id=cipher.key_id,
+            is_checked=True,
+        )
+
+    def _complete(self, manifest: Manifest, uploads: Uploads) -> None:
+        uploads.check_stored(manifest.files)
+        uploads.lock.hold()
+        if self._options.is_pinned:  # first, so that the backup never exists without its pin
+            uploads.marks.add(manifest.id, "pinned")
         self._repository.save(manifest)

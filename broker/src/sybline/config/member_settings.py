@@ -50,6 +50,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         timing=Timing(settings.raft.election_timeout_s, settings.raft.heartbeat_s),
         checkpoint=CheckpointDistance(entries=settings.raft.checkpoint_entries),
         journal=journal_options(settings),
+        scrub_interval_s=settings.storage.scrub_interval_s,
         marks=memory_and_disk_marks(settings.limits),
         budget=memory_budget(settings.limits),
         tls=tls,

@@ -121,6 +121,10 @@ class StorageSection(Section):
         default=False,
         description="Compress old messages when their files are compacted. Fetching them is then slower.",
     )
+    scrub_interval_s: values.ScrubInterval = Field(
+        default=limits.SCRUB_INTERVAL_S_DEFAULT,
+        description="Pause between two checks of the log and the checkpoint for damage. They read 4 MiB per second.",
+    )
 
 
 class AdminSection(Section):

@@ -262,6 +262,11 @@ Realm: TypeAlias = Annotated[
     StringConstraints(max_length=limits.CLUSTER_ID_BYTES_MAX, pattern=r"^[A-Za-z0-9._:-]*$"),
     Allowed(f"1 to {limits.CLUSTER_ID_BYTES_MAX} letters, digits, '.', '_', ':' and '-'"),
 ]
+ScrubInterval: TypeAlias = Annotated[
+    float,
+    Field(ge=1, le=limits.SCRUB_INTERVAL_S_MAX),
+    Allowed(f"seconds from 1 to {limits.SCRUB_INTERVAL_S_MAX:g}"),
+]
 Outage: TypeAlias = Annotated[
     Seconds,
     Field(ge=0, le=limits.STORE_OUTAGE_S_MAX),

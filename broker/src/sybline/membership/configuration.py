@@ -96,6 +96,13 @@ class TakeMessages(Struct, frozen=True, tag="take messages"):
 MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | TakeMessages
 
 
+class ClusterOrigin(Struct, frozen=True):
+    """The cluster whose data a restored or recovered cluster began with, and the last entry that it took over."""
+
+    cluster_uid: int
+    index: int
+
+
 class Configuration(Struct, frozen=True, omit_defaults=True):
     """One version of the membership."""
 
@@ -107,6 +114,7 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
     # disk. From then on it stays 0, whatever happens to the members. Members of release 0.1.0 do not know this field
     # and drop it.
     voters_awaited: int = 0
+    origin: ClusterOrigin | None = None  # Only backups use it (ADR-0018). Members up to release 0.3.0 drop it.
 
     @property
     def voters(self) -> frozenset[int]:

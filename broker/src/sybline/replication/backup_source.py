@@ -19,6 +19,7 @@ class BackupSnapshot(PinnedSnapshot):
         self._snapshot = snapshot
         self.index, self.term, self.sizes = snapshot.index, snapshot.term, snapshot.sizes
         self.cluster_uid = engine.journal.cluster_uid
+        self.origin = engine.node.configuration.origin
 
     def read_file(self, name: str, offset: int, size: int) -> bytes:
         return self._snapshot.read_file(name, offset, size)

@@ -42,6 +42,7 @@ class StorageUse:
     checkpoint_bytes: int = 0
     snapshot_received_bytes: int = 0
     snapshot_bytes: int = 0  # 0 if no snapshot is being received
+    damaged_files: int = 0  # of the log and the checkpoint
 
 
 class Counters:

@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 
 from msgspec import Struct
 
-from sybline.membership.configuration import Configuration, MemberChange, MemberInfo
+from sybline.membership.configuration import ClusterOrigin, Configuration, MemberChange, MemberInfo
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.queues.live_bodies import LiveRuns
@@ -235,6 +235,7 @@ class PinnedSnapshot(Protocol):
     index: int
     term: int
     cluster_uid: int
+    origin: ClusterOrigin | None
     sizes: Mapping[str, int]  # by file name
 
     def read_file(self, name: str, offset: int, size: int) -> bytes:

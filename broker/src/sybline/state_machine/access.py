@@ -9,6 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, NAMED_ACTIONS, Action
@@ -17,7 +18,6 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 
-ROLE_PREFIX: Final = "role:"  # Marks an access list entry that names a role.
 # Represents an empty list wherever empty would mean "no restriction". Members of every version understand it: it admits
 # only disabled users, and the role cannot be deleted.
 NOBODY: Final = ROLE_PREFIX + DENY

@@ -6,8 +6,8 @@ Each names the owner that the controller expects, so of two controllers only one
 from msgspec import structs
 
 from sybline import limits
-from sybline.role_names import own_role
-from sybline.state_machine.access import ROLE_PREFIX, authorise, unlist
+from sybline.role_names import ROLE_PREFIX, own_role
+from sybline.state_machine.access import authorise, unlist
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.accounts import User

@@ -25,14 +25,21 @@ NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 DISK_ERRORS = NO_SPACE | {errno.EIO, errno.EROFS}
 
 
-class File(Protocol):
-    """An open file. Offsets and sizes are in bytes."""
+class ReadableFile(Protocol):
+    """A file that is open for reading. Offsets and sizes are in bytes."""
 
     def size(self) -> int:
         """Return the length of the file."""
 
     def read_at(self, offset: int, size: int) -> bytes:
         """Return `size` bytes, or fewer at the end of the file."""
+
+    def close(self) -> None:
+        """Close the file."""
+
+
+class File(ReadableFile, Protocol):
+    """An open file."""
 
     def write_at(self, offset: int, parts: Sequence[bytes]) -> None:
         """Write the parts one after another. They are durable after `sync`."""
@@ -43,9 +50,6 @@ class File(Protocol):
     def sync(self) -> None:
         """Make the content and the length durable (fdatasync)."""
 
-    def close(self) -> None:
-        """Close the file."""
-
 
 class Lock(Protocol):
     """An exclusive lock. It ends when it is closed, or with the process."""
@@ -54,13 +58,10 @@ class Lock(Protocol):
         """Release the lock."""
 
 
-class Files(Protocol):
-    """A file system. A new, changed or removed name is durable after `sync_directory` of its parent."""
+class ReadableFiles(Protocol):
+    """The part of a file system that verification needs. A backup provides it without a disk."""
 
-    def create(self, path: Path) -> File:
-        """Create an empty file and open it for reading and writing. An existing file becomes empty."""
-
-    def open(self, path: Path, *, writable: bool = False) -> File:
+    def open(self, path: Path) -> ReadableFile:
         """Open an existing file."""
 
     def exists(self, path: Path) -> bool:
@@ -68,6 +69,16 @@ class Files(Protocol):
 
     def names(self, path: Path) -> list[str]:
         """Return the sorted names in a directory."""
+
+
+class Files(ReadableFiles, Protocol):
+    """A file system. A new, changed or removed name is durable after `sync_directory` of its parent."""
+
+    def create(self, path: Path) -> File:
+        """Create an empty file and open it for reading and writing. An existing file becomes empty."""
+
+    def open(self, path: Path, *, writable: bool = False) -> File:
+        """Open an existing file."""
 
     def make_directory(self, path: Path) -> None:
         """Create a directory and its missing parents. Nothing happens if it exists."""

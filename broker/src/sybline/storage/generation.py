@@ -27,7 +27,7 @@ from sybline.storage.cold.cold_file import (
 )
 from sybline.storage.cold.cold_store import SegmentRanges
 from sybline.storage.errors import CorruptData
-from sybline.storage.files import File, Files
+from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, TermRuns
 from sybline.storage.log.records import BATCH, CONFIGURATION, ENTRY, TRUNC, find_later_promise, scan_records
@@ -79,7 +79,7 @@ def is_kept_name(name: str) -> bool:
     )
 
 
-def list_generation(files: Files, path: Path) -> GenerationNames:
+def list_generation(files: ReadableFiles, path: Path) -> GenerationNames:
     """Return the files of a generation by kind.
 
     Raises:
@@ -105,7 +105,7 @@ def list_generation(files: Files, path: Path) -> GenerationNames:
 
 
 def recover_generation(
-    files: Files, path: Path, owner: FileOwner, *, last_segment: int, complete: bool = False
+    files: ReadableFiles, path: Path, owner: FileOwner, *, last_segment: int, complete: bool = False
 ) -> Recovered:
     """Verify a generation and return where everything is.
 
@@ -151,7 +151,7 @@ def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> t
     return log, older + names.cold
 
 
-def verify_alone(files: Files, path: Path, owner: FileOwner, name: ColdName) -> None:
+def verify_alone(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
     """Read and verify every record of one file, without comparing it with other files.
 
     Raises:
@@ -165,7 +165,7 @@ def verify_alone(files: Files, path: Path, owner: FileOwner, name: ColdName) -> 
         scan_rewritten(file, place, name, load_cold_header(file, place, owner, name))
 
 
-def _rebuild(files: Files, path: Path, owner: FileOwner, complete: bool, sequence: int) -> ColdFile:
+def _rebuild(files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int) -> ColdFile:
     """Verify a cold segment that was not rewritten, and find its records."""
     replay = _Replay(files, path, owner, complete)
     segment = replay.load_segment(sequence)
@@ -215,7 +215,7 @@ def _check_together(path: Path, recovered: Recovered) -> None:
 class _Replay:
     """Reads the segments in order, and rebuilds the log from their records."""
 
-    def __init__(self, files: Files, path: Path, owner: FileOwner, complete: bool) -> None:
+    def __init__(self, files: ReadableFiles, path: Path, owner: FileOwner, complete: bool) -> None:
         self._files = files
         self._path = path
         self._owner = owner
@@ -258,7 +258,7 @@ class _Replay:
                 f"log before it ends before index {self._index.next_index} with term {self._term}",
             )
 
-    def _scan(self, file: File, segment: Segment) -> None:
+    def _scan(self, file: ReadableFile, segment: Segment) -> None:
         size = segment.length
         self._promise = HEADER_BYTES
 
@@ -345,7 +345,7 @@ def choose_cold(path: Path, names: Iterable[ColdName], needed: SegmentRanges) ->
     return chosen
 
 
-def open_cold(files: Files, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
+def open_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
     """Return a cold file as its sidecar describes it. Without a valid sidecar, read the whole file.
 
     Raises:

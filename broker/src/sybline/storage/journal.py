@@ -282,6 +282,16 @@ class Journal(SegmentedLog):
         """
         read_through(self._files, spans)
 
+    def hot_files(self) -> dict[Path, int]:
+        """Return the files of the log and of the newest checkpoint, each with the length that no write will change."""
+        found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
+        found |= {segment.path: segment.length for segment in self._index.segments}
+        if (batch := self._batch) is not None:
+            found[batch.segment.path] = batch.offset
+            if batch.starts_segment:
+                del found[batch.segment.path]
+        return found
+
     def free_bytes(self) -> int:
         """Return the free space of the disk in bytes."""
         return self._files.free_bytes(self._directory.root)

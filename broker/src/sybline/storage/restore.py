@@ -7,7 +7,7 @@ interrupted restore. Moving `IDENTITY` into place is the commit point.
 import contextlib
 import shutil
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -56,6 +56,14 @@ class StagedRestore:
         self._files.make_directory(self._generation)
         return self._generation / name
 
+    def clear(self, but: Collection[str]) -> None:
+        """Remove everything except these files of the snapshot."""
+        kept = {self._generation / name for name in but if self._files.exists(self._generation / name)}
+        kept |= {parent for path in kept for parent in path.parents}
+        for path in sorted(self.root.rglob("*"), reverse=True):  # a directory after its files
+            if path not in kept:
+                (self._files.remove_directory if path.is_dir() else self._files.remove)(path)
+
     def assemble(self, source: FileOwner, identity: Identity, *, index: int, term: int) -> None:
         """Verify every record of the written files, which belong to `source`, and make them the log of a member.
 
@@ -85,8 +93,10 @@ class StagedRestore:
 
 
 @contextlib.contextmanager
-def staging(files: Files, target: Path) -> Iterator[StagedRestore]:
-    """Lock an empty data directory for a restore. What an interrupted restore has left is removed.
+def staging(files: Files, target: Path, reusable: Collection[str] = ()) -> Iterator[StagedRestore]:
+    """Lock an empty data directory for a restore.
+
+    What an interrupted restore has left is removed, except the snapshot's files that are named in `reusable`.
 
     Raises:
         DirectoryInUse: a member or another restore uses the directory.
@@ -99,18 +109,17 @@ def staging(files: Files, target: Path) -> Iterator[StagedRestore]:
         if names - own:
             found = ", ".join(sorted(names)[:5])
             raise DirectoryNotEmpty(f"{target} is not empty (it has {found}): restore into an empty directory")
-        for name in sorted(names):  # the group first, because only the staged IDENTITY shows that it is a leftover
-            shutil.rmtree(target / name)
+        if _GROUP in names:  # first, because only the staged IDENTITY shows that it is a leftover
+            shutil.rmtree(target / _GROUP)
         staged = StagedRestore(files, target)
         files.make_directory(staged.root)
+        staged.clear(reusable)
         files.sync_directory(target)
         try:
             yield staged
         finally:
             if files.exists(target / "IDENTITY"):
                 shutil.rmtree(staged.root)
-            elif not files.exists(target / _GROUP):  # free the space, but keep the name that stops a member
-                shutil.rmtree(staged.root / _GROUP, ignore_errors=True)
 
 
 def _change_owner(files: Files, path: Path, source: FileOwner, owner: FileOwner, index: int) -> None:

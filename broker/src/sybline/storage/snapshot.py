@@ -24,7 +24,7 @@ from sybline.storage.checkpoints.checkpoint import SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved
 from sybline.storage.cold.cold_file import verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
-from sybline.storage.files import File, Files
+from sybline.storage.files import File, Files, ReadableFiles
 from sybline.storage.generation import Recovered, is_kept_name, recover_generation
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.segment_writer import adopt_tail
@@ -195,6 +195,19 @@ class Verified:
         self.state = state
 
 
+def recover_snapshot(files: ReadableFiles, path: Path, owner: FileOwner, *, index: int, term: int) -> Recovered:
+    """Verify the files of a snapshot, except the records in cold files, and change nothing.
+
+    Raises:
+        CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
+    """
+    recovered = recover_generation(files, path, owner, last_segment=1, complete=True)
+    found = recovered.checkpoint
+    if (found.index, found.term, recovered.terms.last) != (index, term, index):
+        raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
+    return recovered
+
+
 def verify_received(files: Files, path: Path, owner: FileOwner, *, index: int, term: int) -> Verified:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.
 
@@ -206,10 +219,7 @@ def verify_received(files: Files, path: Path, owner: FileOwner, *, index: int, t
             file.sync()
     files.sync_directory(path)
     files.sync_directory(path.parent)
-    recovered = recover_generation(files, path, owner, last_segment=1, complete=True)
-    found = recovered.checkpoint
-    if (found.index, found.term, recovered.terms.last) != (index, term, index):
-        raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
+    recovered = recover_snapshot(files, path, owner, index=index, term=term)
     for cold in recovered.cold:
         verify_records(files, cold, cold.first_record, cold.length)
     with contextlib.ExitStack() as undo:

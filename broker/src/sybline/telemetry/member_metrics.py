@@ -193,6 +193,10 @@ _OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
     ),
     (Family("sybline_checkpoint_bytes", "gauge", "Size of the newest checkpoint."), lambda use: use.checkpoint_bytes),
     (
+        Family("sybline_damaged_files", "gauge", "Files of the log and the checkpoint that scrubbing found damaged."),
+        lambda use: use.damaged_files,
+    ),
+    (
         Family("sybline_install_received_bytes", "gauge", "Bytes received of the incoming snapshot."),
         lambda use: use.snapshot_received_bytes,
     ),

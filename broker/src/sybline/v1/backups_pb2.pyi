@@ -29,7 +29,7 @@ class ReadSnapshotResponse(_message.Message):
     def __init__(self, snapshot: _Optional[_Union[SnapshotDescription, _Mapping]] = ..., data: _Optional[bytes] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotDescription(_message.Message):
-    __slots__ = ("cluster_id", "cluster_uid", "member", "index", "term", "state_version", "pepper_checks", "files")
+    __slots__ = ("cluster_id", "cluster_uid", "member", "index", "term", "state_version", "pepper_checks", "files", "origin_cluster_uid", "origin_index")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,8 @@ class SnapshotDescription(_message.Message):
     STATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     PEPPER_CHECKS_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_INDEX_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     cluster_uid: int
     member: int
@@ -46,7 +48,9 @@ class SnapshotDescription(_message.Message):
     state_version: int
     pepper_checks: _containers.RepeatedScalarFieldContainer[bytes]
     files: _containers.RepeatedCompositeFieldContainer[SnapshotFile]
-    def __init__(self, cluster_id: _Optional[str] = ..., cluster_uid: _Optional[int] = ..., member: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., state_version: _Optional[int] = ..., pepper_checks: _Optional[_Iterable[bytes]] = ..., files: _Optional[_Iterable[_Union[SnapshotFile, _Mapping]]] = ...) -> None: ...
+    origin_cluster_uid: int
+    origin_index: int
+    def __init__(self, cluster_id: _Optional[str] = ..., cluster_uid: _Optional[int] = ..., member: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., state_version: _Optional[int] = ..., pepper_checks: _Optional[_Iterable[bytes]] = ..., files: _Optional[_Iterable[_Union[SnapshotFile, _Mapping]]] = ..., origin_cluster_uid: _Optional[int] = ..., origin_index: _Optional[int] = ...) -> None: ...
 
 class SnapshotFile(_message.Message):
     __slots__ = ("name", "bytes")

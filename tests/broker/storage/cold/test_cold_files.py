@@ -23,6 +23,7 @@ from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import Needs
 from sybline.storage.cold.cold_store import JOIN_FILES
 from sybline.storage.cold.rewrite import Rewrite
+from sybline.storage.file_check import check_file
 from sybline.storage.journal import CorruptData, Journal, JournalOptions
 from sybline.util.binary import KEYS, NUMBERS
 from tests.simulation.disk import Faults, SimulatedDisk, SimulatedFile
@@ -179,6 +180,23 @@ def test_every_flipped_byte_of_a_cold_file_is_noticed_and_of_a_sidecar_harmless(
             else:
                 assert isinstance(opened, Journal), (at, opened)
                 assert {index: opened.stored(index) for index in expected} == expected
+
+
+@pytest.mark.slow
+def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file() -> None:
+    broker = broker_on()
+    publish_and_settle_most(broker, 30, count=6)
+    settled_down(broker)
+    journal, disk = broker.journal, broker.disk
+    lengths = journal.hot_files() | {file.path: file.length for file in journal.cold.tier}
+    assert {path.name.partition("-")[0] for path in lengths} == {"checkpoint", "pages", "log", "cold"}
+    for path, length in lengths.items():
+        data, arguments = disk.peek(path), (disk, path, length, journal.identity.file_owner, journal.checkpoints.newest)
+        check_file(*arguments)
+        for at in (*range(0, length, 5), length - 1):
+            disk.poke(path, data[:at] + bytes([data[at] ^ 0x20]) + data[at + 1 :])
+            with pytest.raises(CorruptData):
+                check_file(*arguments)
 
 
 def test_damage_of_a_cold_body_ends_the_member_with_file_and_advice_in_the_first_scrub() -> None:

@@ -23,6 +23,7 @@ from sybline.api.waiters import LongCalls
 from sybline.replication.interface import PinnedSnapshot
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
+from sybline.storage.errors import CorruptData
 from sybline.v1 import backups_pb2 as pb
 
 BACKUPS_SERVICE_NAME: Final = "sybline.v1.Backups"
@@ -74,7 +75,10 @@ class BackupsService(grpc.GenericRpcHandler):
             if not opening.cancel() and opening.exception() is None:
                 opening.result().close()
             raise
-        return opening.result()
+        try:
+            return opening.result()
+        except CorruptData as error:
+            raise _lost(f"{error.path.name} is damaged at byte {error.offset}") from error
 
     async def _serve_while_pinned(self, call: Call, snapshot: PinnedSnapshot) -> None:
         serving = asyncio.ensure_future(self._respond(call, snapshot))
@@ -110,7 +114,7 @@ class BackupsService(grpc.GenericRpcHandler):
             _check_pinned(snapshot)  # otherwise the file may have changed during the read
 
     def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
-        machine = self._parts.machine()
+        machine, origin = self._parts.machine(), snapshot.origin
         return pb.SnapshotDescription(
             cluster_id=self._parts.cluster_id,
             cluster_uid=snapshot.cluster_uid,
@@ -119,6 +123,8 @@ class BackupsService(grpc.GenericRpcHandler):
             term=snapshot.term,
             state_version=machine.version,
             pepper_checks=sorted({each.password.pepper_check for each in machine.credentials()}),
+            origin_cluster_uid=origin.cluster_uid if origin else 0,
+            origin_index=origin.index if origin else 0,
             files=[pb.SnapshotFile(name=name, bytes=size) for name, size in snapshot.sizes.items()],
         )
 

@@ -15,7 +15,7 @@ from sybline.api.gate import Gate
 from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings
-from sybline.state_machine.access import ROLE_PREFIX
+from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.policy import DEFAULT_POLICY

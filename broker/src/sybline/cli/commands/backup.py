@@ -9,6 +9,7 @@ from sybline import limits
 from sybline.cli.arguments import add_command, add_settings_arguments, one_of, parse_text, seconds, whole_number
 from sybline.cli.connection import add_connection_arguments
 from sybline.cli.output import add_output_arguments
+from sybline.util.durations import parse_duration_ms
 from sybline.util.text import trim_path
 
 _S3_URL: Final = re.compile(r"s3://[A-Za-z0-9][\w.-]{1,254}(/.*)?")
@@ -23,6 +24,7 @@ examples:
   sybline backup --to s3://backups/orders --server a:2221 --server b:2221 --server c:2221
   sybline backup list --from s3://backups/orders
   sybline backup verify --from s3://backups/orders --backup all
+  sybline backup prune --from s3://backups/orders --keep 3 --keep-for 30d
 """
 _RESTORE_EXAMPLES: Final = """\
 examples:
@@ -44,14 +46,14 @@ def _add_backup(commands: Any) -> None:
     parser = add_command(
         commands,
         "backup",
-        "back up a running cluster; list and verify backups",
+        "back up a running cluster; list, verify, prune, delete and pin backups",
         description="Take a consistent, incremental backup while the cluster serves. The user needs the role ROOT.",
         examples=_BACKUP_EXAMPLES + _S3,
     )
     _add_store(parser, "--to", "take")
-    parser.add_argument(
-        "--keep", type=whole_number(1), metavar="N", help="then delete all but this cluster's newest N backups"
-    )
+    _add_key(parser)
+    _add_policy(parser)
+    parser.add_argument("--pin", action="store_true", help="keep this backup until it is unpinned")
     parser.add_argument(
         "--rate",
         type=whole_number(1, 100_000),
@@ -69,11 +71,31 @@ def _add_backup(commands: Any) -> None:
     _add_result_file(parser)
     add_connection_arguments(parser, has_several_servers=True)
     parser.set_defaults(usage_error=parser.error)
-    actions = parser.add_subparsers(title="commands", metavar="[COMMAND]")
-    _add_store(add_command(actions, "list", "list the backups in a store", examples=_S3), "--from", "list")
-    verify = add_command(actions, "verify", "read a backup and verify its checksums", examples=_S3)
-    _add_store(verify, "--from", "verify")
+    _add_actions(parser.add_subparsers(title="commands", metavar="[COMMAND]"))
+
+
+def _add_actions(actions: Any) -> None:
+    def add(name: str, text: str) -> Any:
+        parser = add_command(actions, name, text, examples=_S3)
+        _add_store(parser, "--from", name)
+        return parser
+
+    add("list", "list the backups in a store")
+    verify = add("verify", "check a backup as a restore does, without writing it to a disk")
     _add_choice(verify, "id of the backup, `latest` or `all`")
+    _add_key(verify)
+    _add_result_file(verify)
+    prune = add("prune", "delete expired backups and unused chunks")
+    _add_policy(prune)
+    _add_source_cluster(prune)
+    _add_key(prune)
+    prune.add_argument("--dry-run", action="store_true", help="only print which backups would be deleted")
+    for name, text, what in (
+        ("delete", "delete backups", "id of a backup, or a cluster UID for all of its backups"),
+        ("pin", "keep backups until they are unpinned", "id of a backup"),
+        ("unpin", "let pinned backups expire", "id of a backup"),
+    ):
+        add(name, text).add_argument("backups", nargs="+", type=parse_text, metavar="ID", help=what)
 
 
 def _add_restore(commands: Any) -> None:
@@ -85,6 +107,7 @@ def _add_restore(commands: Any) -> None:
         examples=_RESTORE_EXAMPLES + _S3,
     )
     _add_store(parser, "--from", "restore")
+    _add_key(parser)
     _add_choice(parser, "id of the backup, or `latest`")
     parser.add_argument(
         "--voters",
@@ -97,7 +120,7 @@ def _add_restore(commands: Any) -> None:
         "--if-none",
         **one_of(("fail", "empty")),
         default="fail",
-        help="if the store has no backup at all, fail or create an empty cluster (default: %(default)s)",
+        help="if the store has no backup of this cluster id, fail or create an empty cluster (default: %(default)s)",
     )
     parser.add_argument(
         "--skip-if-restored", action="store_true", help="succeed if an earlier restore has filled the directory"
@@ -118,15 +141,43 @@ def _add_store(parser: Any, flag: str, action: str) -> None:
     parser.add_argument(
         "--endpoint", type=_parse_endpoint, metavar="URL", help="S3 server (default: $AWS_ENDPOINT_URL, or Amazon's)"
     )
+    parser.add_argument(
+        "--addressing-style",
+        type=lambda text: parse_text(text).lower(),
+        choices=("path", "virtual"),
+        help="put the bucket into the path or into the host name (default: path with --endpoint, otherwise virtual)",
+    )
     add_output_arguments(parser, may_watch=False)
-    parser.set_defaults(run=_run, action=action, result_file=None)
+    parser.set_defaults(run=_run, action=action, result_file=None, encryption_key_file=None)
 
 
 def _add_choice(parser: Any, text: str) -> None:
-    parser.add_argument("--backup", default="latest", metavar="ID", help=f"{text} (default: %(default)s)")
     parser.add_argument(
-        "--source-cluster", default=None, metavar="ID", help="cluster id, if the store has backups of several clusters"
+        "--backup", type=parse_text, default="latest", metavar="ID", help=f"{text} (default: %(default)s)"
     )
+    _add_source_cluster(parser)
+
+
+def _add_source_cluster(parser: Any) -> None:
+    text = "cluster id, if the store has backups of several clusters; `*` stands for its only one"
+    parser.add_argument("--source-cluster", type=parse_text, default="", metavar="ID", help=text)
+
+
+def _add_key(parser: Any) -> None:
+    text = "file with the key that encrypts the backups, such as the output of `openssl rand -base64 32`"
+    parser.add_argument("--encryption-key-file", type=trim_path, metavar="FILE", help=text)
+
+
+def _add_policy(parser: Any) -> None:
+    parser.add_argument("--keep", type=whole_number(1), metavar="N", help="delete all but a cluster's newest N backups")
+    text = "delete backups older than this, such as 30d; with --keep, a backup stays if either option keeps it"
+    parser.add_argument("--keep-for", type=_parse_age, metavar="DURATION", help=text)
+
+
+def _parse_age(text: str) -> int:
+    if not (milliseconds := parse_duration_ms(parse_text(text))):
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: a duration such as 30d or 12h")
+    return milliseconds
 
 
 def _add_result_file(parser: Any) -> None:

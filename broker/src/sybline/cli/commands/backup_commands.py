@@ -5,12 +5,18 @@ import os
 import sys
 import time
 from argparse import Namespace
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 from sybline import limits
-from sybline.backup.repository import LATEST, NoBackup, Repository, open_repository
+from sybline.backup import history
+from sybline.backup.encryption import load_key
+from sybline.backup.manifest import Listed, Manifest
+from sybline.backup.repository import Repository, open_store
+from sybline.backup.retention import Policy, Pruned, Pruning
 from sybline.backup.store import BackupError
+from sybline.backup.verify import NotVerifiable, Verifier
 from sybline.cli.arguments import load_settings_or_raise
 from sybline.cli.connection import UsageError, load_access
 from sybline.cli.output import CommandResult, format_bytes, format_result, format_table
@@ -22,15 +28,14 @@ from sybline.util.text import escape_controls
 
 _PROGRESS_S: Final = 2.0
 _ERROR_CHARACTERS_MAX: Final = 600  # in the result file; Kubernetes cuts a termination message at 4,096 bytes
+_REMAINING_MAX: Final = 120  # backups in the result of a backup, for the same reason
 
 
 def run(arguments: Namespace) -> int:
     """Run a command, print its result or error, and return the exit status."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     try:
-        if arguments.endpoint and not arguments.location.startswith("s3://"):
-            raise UsageError(f"--endpoint needs an s3:// URL, but {arguments.location} is a directory")
-        result = _COMMANDS[arguments.action](open_repository(arguments.location, arguments.endpoint), arguments)
+        result = _COMMANDS[arguments.action](_open_repository(arguments), arguments)
     except (UsageError, ProfileError) as error:
         return _fail(arguments, str(error), WRONG_ARGUMENTS_STATUS)
     except ConfigError as error:
@@ -40,13 +45,23 @@ def run(arguments: Namespace) -> int:
     except Stopped as error:
         return _fail(arguments, f"stopped by {error}; the next backup reuses what was uploaded", error.status)
     print(format_result(result, arguments.output))
-    return result.status if _write_result(arguments, result.data) else 1
+    report = _summarise_verification(result.data) if arguments.action == "verify" else result.data
+    return result.status if _write_result(arguments, report) else 1
+
+
+def _open_repository(arguments: Namespace) -> Repository:
+    for flag, value in (("--endpoint", arguments.endpoint), ("--addressing-style", arguments.addressing_style)):
+        if value and not arguments.location.startswith("s3://"):
+            raise UsageError(f"{flag} needs an s3:// URL, but {arguments.location} is a directory")
+    key = load_key(arguments.encryption_key_file) if arguments.encryption_key_file else None
+    return Repository(open_store(arguments.location, arguments.endpoint, arguments.addressing_style), key)
 
 
 def _take(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.take import BackupOptions, BackupRun
 
-    options = BackupOptions(arguments.rate * limits.MIB, arguments.keep, arguments.full, arguments.timeout)
+    policy = Policy(arguments.keep, arguments.keep_for)
+    options = BackupOptions(arguments.rate * limits.MIB, policy, arguments.full, arguments.pin, arguments.timeout)
     access = load_access(arguments)
     if arguments.server_name:
         if access.tls is None:
@@ -64,6 +79,8 @@ def _take(repository: Repository, arguments: Namespace) -> CommandResult:
         "seconds": took_s,
         "expired": taken.expired,
         "warning": taken.warning[:_ERROR_CHARACTERS_MAX],
+        "location": repository.store.location,
+        "remaining": None if taken.remaining is None else _describe_remaining(taken.remaining),
     }
     text = (
         f"backup {manifest.id} of cluster {manifest.cluster_id} is complete: {format_bytes(manifest.total_bytes)}, "
@@ -72,38 +89,131 @@ def _take(repository: Repository, arguments: Namespace) -> CommandResult:
     return CommandResult(data, text + (f"; expired backups deleted: {taken.expired}" if taken.expired else ""))
 
 
+def _describe_remaining(listed: Sequence[Listed]) -> dict[str, Any]:
+    """Return the log indexes of the oldest backups. One with an index up to `until` that is not among them is gone."""
+    indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
+    return {"indexes": indexes, "until": max(indexes, default=0)}
+
+
 def _list(repository: Repository, _: Namespace) -> CommandResult:
     data: list[Any] = []
-    rows = [("BACKUP", "CLUSTER", "CLUSTER UID", "MEMBER", "SIZE")]
-    for each in repository.backups():
+    rows = [("BACKUP", "CLUSTER", "CLUSTER UID", "MEMBER", "SIZE", "STATE")]
+    listed = repository.backups()
+    marks = {uid: repository.marks(uid) for uid in history.by_cluster_uid(listed)}
+    for each in listed:
+        own = marks[each.cluster_uid]
         if found := each.manifest:
-            data.append(found.summary())
+            health, flags = own.health(found), {"pinned": own.has(each.id, "pinned"), "encrypted": bool(found.key_id)}
+            data.append({**found.summary(), "state": health, **flags})
+            state = ", ".join([health, *(name for name, is_set in flags.items() if is_set)])
             size = format_bytes(found.total_bytes)
-            rows.append((each.id, found.cluster_id, found.cluster_uid, str(found.member), size))
+            rows.append((each.id, found.cluster_id, found.cluster_uid, str(found.member), size, state))
         else:
-            data.append({"id": each.id, "error": each.problem})
-            rows.append((each.id, "?", "?", "?", each.problem))
+            data.append({"id": each.id, "cluster_uid": each.cluster_uid, "error": each.problem})
+            rows.append((each.id, "?", each.cluster_uid, "?", "?", each.problem))
     text = "\n".join(format_table(rows)) if data else f"there is no backup in {repository.store.location}"
     return CommandResult(data, text)
 
 
 def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
-    source, unreadable = arguments.source_cluster or "", {}
-    if arguments.backup == "all":
-        listed = repository.backups()
-        manifests = [each.manifest for each in listed if each.manifest and source in ("", each.manifest.cluster_id)]
-        unreadable = {each.id: [each.problem] for each in listed if each.problem}
-        if not manifests and not unreadable:
-            raise BackupError(f"there is no backup{source and f' of {source}'} in {repository.store.location}")
-    else:
-        manifests = [repository.find(arguments.backup, cluster_id=source)]
-    problems = sorted((repository.verify(manifests, _ProgressLines()) | unreadable).items())
-    lines = [f"{name}: {text}" for name, found in problems for text in [f"DAMAGED: {each}" for each in found] or ["ok"]]
-    is_damaged = any(found for _, found in problems)
-    if is_damaged:
-        lines.append("Take a backup with --full: incremental ones may reuse damaged chunks.")
-    data = [{"id": name, "problems": found} for name, found in problems]
-    return CommandResult(data, "\n".join(lines), int(is_damaged))
+    listed, source, where = repository.backups(), arguments.source_cluster, repository.store.location
+    if arguments.backup != "all":
+        chosen = history.choose(listed, arguments.backup, where, cluster_id=source)
+        repository.cipher_of(chosen)
+        listed = [each for each in listed if each.manifest is chosen]
+    elif not (listed := history.of_cluster(listed, source)):
+        raise BackupError(f"there is no backup{source and f' of {source}'} in {where}")
+    data, lines = [], []
+    for uid, backups in history.by_cluster_uid(listed).items():
+        verifier = Verifier(repository, repository.marks(uid), _ProgressLines(), _notify)
+        for each in backups:
+            try:
+                verdict, problems = "DAMAGED", verifier.verify(each.manifest) if each.manifest else [each.problem]
+            except NotVerifiable as error:
+                verdict, problems = "NOT VERIFIED", [str(error)]
+            data.append({"id": each.id, "problems": problems})
+            lines += [f"{each.id}: {verdict}: {text}" for text in problems] or [f"{each.id}: ok"]
+    if any(": DAMAGED: " in line for line in lines):
+        lines.append("Take a backup with --full, which uploads every chunk again.")
+    data.sort(key=lambda each: str(each["id"]))
+    return CommandResult(data, "\n".join(lines), int(any(each["problems"] for each in data)))
+
+
+def _summarise_verification(results: Any) -> dict[str, str]:
+    for each in results:
+        if each["problems"]:
+            return {"error": f"backup {each['id']} does not restore: {each['problems'][0]}"[:_ERROR_CHARACTERS_MAX]}
+    return {"id": results[-1]["id"]}
+
+
+def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
+    everything, where = repository.backups(), repository.store.location
+    listed = history.of_cluster(everything, arguments.source_cluster)
+    clusters = history.cluster_ids(listed)
+    if len(clusters) > 1 or (arguments.source_cluster and not clusters):
+        found = ", ".join(history.cluster_ids(everything)) or "no cluster"
+        raise BackupError(f"{where} has backups of {found}: name the cluster with --source-cluster")
+    # Without a manifest, nothing tells whose backups a UID has. Chunks without any are those of a failed first backup.
+    uids = {each.cluster_uid for each in listed if each.manifest}
+    uids |= repository.uids_with_chunks() - history.by_cluster_uid(everything).keys()
+    results = []
+    for uid in sorted(uids):
+        pruning = Pruning(repository, uid, _notify)
+        expired = pruning.expired(Policy(arguments.keep, arguments.keep_for))
+        results.append(replace(pruning.result, deleted=expired) if arguments.dry_run else pruning.delete(expired))
+    return _describe_pruned(results, is_dry_run=arguments.dry_run)
+
+
+def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
+    listed, chosen = repository.backups(), []
+    groups = history.by_cluster_uid(listed)
+    for name in arguments.backups:
+        chosen += groups.get(name) or [history.find_by_id(listed, name, repository.store.location)]
+    groups = history.by_cluster_uid(list(dict.fromkeys(chosen)))
+    prunings = {uid: Pruning(repository, uid, _notify) for uid in groups}
+    if pinned := [each.id for each in chosen if prunings[each.cluster_uid].marks.has(each.id, "pinned")]:
+        raise BackupError(f"nothing was deleted; first run `sybline backup unpin {' '.join(pinned)}`")
+    return _describe_pruned([prunings[uid].delete(backups) for uid, backups in groups.items()])
+
+
+def _describe_pruned(results: Sequence[Pruned], *, is_dry_run: bool = False) -> CommandResult:
+    deleted = [backup.id for each in results for backup in each.deleted]
+    problems = [text for each in results for text in each.problems]
+    freed_bytes = sum(each.freed_bytes for each in results)
+    lines = [f"{'would delete' if is_dry_run else 'deleted'} backup {name}" for name in deleted]
+    lines = [*(lines or ["no backup is deleted"]), *([] if is_dry_run else [f"freed {format_bytes(freed_bytes)}"])]
+    if any(each.is_deferred for each in results):
+        lines.append("Unused chunks stay, because a backup is running, or was killed in the last 15 minutes.")
+    for text in problems:
+        _notify(text)
+    data = {"deleted": deleted, "freed_bytes": freed_bytes, "problems": problems, "dry_run": is_dry_run}
+    return CommandResult(data, "\n".join(lines), int(bool(problems)))
+
+
+def _pin(repository: Repository, arguments: Namespace) -> CommandResult:
+    listed, is_pinned = repository.backups(), arguments.action == "pin"
+    chosen = [history.find_by_id(listed, name, repository.store.location) for name in arguments.backups]
+    for each in chosen:
+        repository.marks(each.cluster_uid).add(each.id, "pinned" if is_pinned else "unpinned")
+    lines = [f"backup {each.id} is {'pinned' if is_pinned else 'not pinned'}" for each in chosen]
+    return CommandResult([{"id": each.id, "pinned": is_pinned} for each in chosen], "\n".join(lines))
+
+
+def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: str) -> Manifest | None:
+    """Return the backup to restore, or None for an empty cluster. That option never takes another cluster's unasked."""
+    may_be_empty = arguments.if_none == "empty" and arguments.backup == history.LATEST
+    source = arguments.source_cluster or (own_id if may_be_empty else "")
+    listed, where = repository.backups(), repository.store.location
+    try:
+        manifest = history.choose(listed, arguments.backup, where, cluster_id=source, preferred=own_id)
+    except history.NoBackup as error:
+        if not may_be_empty or (listed and source != own_id):  # The name of another cluster may be mistyped.
+            raise
+        _notify(str(error))
+        return None
+    if repository.cipher.key_id and not manifest.key_id:
+        _notify(f"warning: backup {manifest.id} is not encrypted, so the key does not prove who wrote it")
+    return manifest
 
 
 def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
@@ -113,14 +223,7 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     member = restoration.loaded.settings.member
     if arguments.skip_if_restored and (earlier := restoration.earlier_result()):
         return CommandResult(earlier, f"{member.data_dir} was restored before; nothing was changed")
-    try:
-        manifest = repository.find(
-            arguments.backup, cluster_id=arguments.source_cluster or "", preferred=member.cluster_id
-        )
-    except NoBackup:
-        if arguments.if_none != "empty" or arguments.backup != LATEST:
-            raise
-        manifest = None
+    manifest = _choose_for_restore(repository, arguments, member.cluster_id)
     result = restoration.run(repository, manifest, _ProgressLines())
     done = f"restored backup {manifest.id} of cluster {manifest.cluster_id}" if manifest else "there is no backup"
     text = (
@@ -141,7 +244,7 @@ class _ProgressLines:
         if now_s - self._printed_s >= _PROGRESS_S:
             self._printed_s = now_s
             rate = format_bytes(done / (now_s - self._began_s))
-            _notify(f"{100 * done // total}%: {format_bytes(done)} of {format_bytes(total)}, {rate}/s")
+            _notify(f"{min(100, 100 * done // total)}%: {format_bytes(done)} of {format_bytes(total)}, {rate}/s")
 
 
 def _notify(text: str) -> None:
@@ -164,4 +267,13 @@ def _write_result(arguments: Namespace, data: object) -> bool:
     return True
 
 
-_COMMANDS: Final = {"take": _take, "list": _list, "verify": _verify, "restore": _restore}
+_COMMANDS: Final = {
+    "take": _take,
+    "list": _list,
+    "verify": _verify,
+    "prune": _prune,
+    "delete": _delete,
+    "pin": _pin,
+    "unpin": _pin,
+    "restore": _restore,
+}

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from msgspec import structs
 
 from sybline.membership import quorums
-from sybline.membership.configuration import Configuration, MemberInfo, encode_configuration
+from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, encode_configuration
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.storage.files import Files
 from sybline.storage.journal import CONFIGURATION, Entry, Journal, JournalOptions
@@ -103,8 +103,9 @@ def make_sole_voter(files: Files, chosen: Survivor, *, options: JournalOptions |
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.begin_another_cluster(uid)
         version = chosen.configuration.version + 1
+        origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, journal.last)
         alone = structs.replace(_entry_of(chosen), voter=True)
-        configuration = Configuration(version, uid, (alone,))
+        configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1
         payload = encode_configuration(configuration)
         journal.append([Entry(index, journal.current_term, CONFIGURATION, payload)])

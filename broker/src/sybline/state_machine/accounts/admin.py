@@ -4,7 +4,8 @@ Every decision checks in the same order: session, permission, duplicate, existen
 """
 
 from sybline import limits
-from sybline.state_machine.access import ROLE_PREFIX, authenticate, authorise, forbidden, unlist
+from sybline.role_names import ROLE_PREFIX
+from sybline.state_machine.access import authenticate, authorise, forbidden, unlist
 from sybline.state_machine.accounts import login, roles
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.actions import Action

@@ -22,7 +22,7 @@ from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Page
 from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
 from sybline.storage.errors import CorruptData, check_format_version
-from sybline.storage.files import Files, number_in
+from sybline.storage.files import Files, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
 
 __all__ = ["PAGE_NUMBERS", "Page", "SavedState", "StateCapture"]
@@ -158,7 +158,7 @@ def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo,
     return found
 
 
-def load_root(files: Files, path: Path, owner: FileOwner) -> tuple[CheckpointInfo, bytes]:
+def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[CheckpointInfo, bytes]:
     """Read and verify a root file. Return its content and the root of the state.
 
     Raises:

@@ -34,7 +34,7 @@ from sybline.storage.checkpoints.page_files import (
     parse_page_file_name,
 )
 from sybline.storage.errors import CorruptData
-from sybline.storage.files import NO_SPACE, Files
+from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
 
 LOOSE_SHARE: Final = 8  # unneeded pages may always take this part of a page file
@@ -45,7 +45,7 @@ def is_checkpoint_file(name: str) -> bool:
     return parse_checkpoint_name(name) is not None or parse_page_file_name(name) is not None
 
 
-def newest_checkpoint(files: Files, path: Path, owner: FileOwner, names: Iterable[str]) -> CheckpointInfo:
+def newest_checkpoint(files: ReadableFiles, path: Path, owner: FileOwner, names: Iterable[str]) -> CheckpointInfo:
     """Find the newest checkpoint among these names and verify all its files.
 
     Raises:

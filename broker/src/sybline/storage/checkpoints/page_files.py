@@ -16,7 +16,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.state_machine.pages import Page
 from sybline.storage.errors import CorruptData, check_format_version
-from sybline.storage.files import File, Files, number_in
+from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
 
 MAGIC = b"SYBLPAGE"
@@ -106,7 +106,7 @@ class PageFileWriter:
 class PageFile:
     """A complete page file, open for reading."""
 
-    def __init__(self, files: Files, path: Path, owner: FileOwner, info: PageFileInfo) -> None:
+    def __init__(self, files: ReadableFiles, path: Path, owner: FileOwner, info: PageFileInfo) -> None:
         """Open the file and read its index.
 
         Raises:
@@ -127,7 +127,7 @@ class PageFile:
             self._file.close()
             raise
 
-    def _load_index(self, file: File, owner: FileOwner) -> None:
+    def _load_index(self, file: ReadableFile, owner: FileOwner) -> None:
         path, expected = self.path, self.info.total_bytes
         header = file.read_at(0, _HEADER.size)
         if len(header) < _HEADER.size or header[: len(MAGIC)] != MAGIC:

@@ -16,7 +16,7 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, check_format_version
-from sybline.storage.files import File, Files, replace_file
+from sybline.storage.files import Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import ENTRY, PACKED, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, Segment, parse_segment_name, segment_name
@@ -171,7 +171,7 @@ def encode_cold_header(owner: FileOwner, name: ColdName, seed: int) -> bytes:
     return data + _CRC.pack(crc32(data))
 
 
-def load_cold_header(file: File, path: Path, owner: FileOwner, name: ColdName) -> int:
+def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
     """Check the header of a rewritten file and return the seed of its checksums.
 
     Raises:
@@ -191,7 +191,7 @@ def load_cold_header(file: File, path: Path, owner: FileOwner, name: ColdName) -
     return int(seed)
 
 
-def scan_rewritten(file: File, path: Path, name: ColdName, seed: int) -> ColdFile:
+def scan_rewritten(file: ReadableFile, path: Path, name: ColdName, seed: int) -> ColdFile:
     """Verify every record of a rewritten file and return where they are.
 
     Raises:
@@ -245,7 +245,7 @@ def write_sidecar(files: Files, owner: FileOwner, cold: ColdFile) -> None:
 
 
 def load_sidecar(
-    files: Files, path: Path, owner: FileOwner, name: ColdName, *, seed: int, size: int
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, *, seed: int, size: int
 ) -> ColdFile | None:
     """Return a cold file as its sidecar describes it, or None if there is no valid sidecar of this file.
 
@@ -280,7 +280,7 @@ def load_sidecar(
 # ---------------------------------------------------------------------- verifying
 
 
-def verify_records(files: Files, cold: ColdFile, start: int, end: int) -> None:
+def verify_records(files: ReadableFiles, cold: ColdFile, start: int, end: int) -> None:
     """Read and verify the records between two offsets. Each must be the beginning of a record or the end of the file.
 
     Raises:

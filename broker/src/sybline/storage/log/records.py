@@ -22,7 +22,7 @@ import zstandard
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
-from sybline.storage.files import File
+from sybline.storage.files import ReadableFile
 from sybline.util.binary import join_small
 
 LEVEL: Final = 3
@@ -139,7 +139,7 @@ def payload_bytes_at(data: bytes, at: int) -> int:
     return int(RECORD.unpack_from(data, at)[1])
 
 
-def scan_records(file: File, *, seed: int, start: int, end: int, visit: Visit) -> int:
+def scan_records(file: ReadableFile, *, seed: int, start: int, end: int, visit: Visit) -> int:
     """Call `visit` for each record between two offsets, and return where the valid records end.
 
     This takes 4 MiB of memory, or the size of the largest record if that is more.
@@ -166,11 +166,11 @@ def scan_records(file: File, *, seed: int, start: int, end: int, visit: Visit) -
     return position
 
 
-def _load(file: File, position: int, end: int, size: int) -> memoryview:
+def _load(file: ReadableFile, position: int, end: int, size: int) -> memoryview:
     return memoryview(file.read_at(position, min(size, end - position)))
 
 
-def find_later_promise(file: File, *, seed: int, position: int, end: int) -> int | None:
+def find_later_promise(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
     """Return the durable length beyond `position` that a later BATCH record promises, or None.
 
     With such a promise, a bad record at `position` is corruption. Without it, it is a torn write.

@@ -11,7 +11,7 @@ from pathlib import Path
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, check_format_version
-from sybline.storage.files import File, number_in
+from sybline.storage.files import ReadableFile, number_in
 
 MAGIC = b"SYBLLOG\n"
 FORMAT_VERSION = 1
@@ -93,7 +93,7 @@ def parse_segment_name(name: str) -> int | None:
     return number_in(name, PREFIX, segment_name)
 
 
-def load_header(file: File, path: Path, *, cluster: bytes, group: int) -> SegmentHeader:
+def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -> SegmentHeader:
     """Read and check the header of a segment.
 
     Raises:

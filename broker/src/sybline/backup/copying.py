@@ -1,0 +1,164 @@
+"""Copies the chunks of a member's snapshot that the store lacks, and verifies every record of each new file."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Container
+from typing import Final
+
+from sybline import limits
+from sybline.backup.chunked_files import ROOT, ChunkedFiles
+from sybline.backup.locks import StoreLock
+from sybline.backup.manifest import BackedUpFile
+from sybline.backup.repository import TRANSFERS_AT_ONCE, Progress, Repository
+from sybline.backup.source import SnapshotReader
+from sybline.backup.store import BackupError
+from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, checkpoint_name, load_root
+from sybline.storage.file_check import check_file
+from sybline.storage.identity import Identity
+from sybline.v1 import backups_pb2 as pb
+
+_CHECKSUM_SPEEDUP: Final = 8  # Comparing a chunk costs the member no network and little time on its event loop.
+
+
+class Pacer:
+    """Limits the rate. Time spent waiting for something else is not made up for by a burst."""
+
+    def __init__(self, bytes_per_s: float) -> None:
+        self._bytes_per_s = bytes_per_s
+        self._next_s = 0.0
+
+    async def take(self, size: int) -> None:
+        """Wait until this many bytes may be transferred."""
+        now_s = asyncio.get_running_loop().time()
+        begins_s = max(now_s, self._next_s)
+        self._next_s = begins_s + size / self._bytes_per_s
+        await asyncio.sleep(begins_s - now_s)
+
+
+class Uploads:
+    """The chunks that one backup has to store, and those that it is storing."""
+
+    def __init__(self, repository: Repository, cluster_uid: str, lock: StoreLock, *, is_full: bool) -> None:
+        """List the store. With `is_full`, no stored chunk is reused."""
+        self.cipher = repository.cipher
+        self.lock = lock
+        self.marks = repository.marks(cluster_uid)
+        self.uploaded_bytes = 0
+        self._repository = repository
+        self._cluster_uid = cluster_uid
+        self._sizes = {} if is_full else self._list_usable()
+        self._running: list[asyncio.Future[None]] = []
+
+    def has(self, name: str, size: int) -> bool:
+        """Return whether a chunk is stored, or on its way."""
+        return self._sizes.get(name) == size
+
+    async def add(self, name: str, data: bytes) -> None:
+        """Begin to store a chunk, and wait while too many are on their way."""
+        self._sizes[name] = len(data)
+        self.uploaded_bytes += len(data)
+        self._running.append(asyncio.ensure_future(asyncio.to_thread(self._write, name, data)))
+        while self._running and (len(self._running) >= TRANSFERS_AT_ONCE or self._running[0].done()):
+            await self._running.pop(0)
+
+    async def finish(self) -> None:
+        """Wait until all chunks are stored."""
+        while self._running:
+            await self._running.pop(0)
+
+    async def abandon(self) -> None:
+        """Wait until no chunk is on its way. Errors are dropped, because the first one is being raised already."""
+        await asyncio.gather(*self._running, return_exceptions=True)
+
+    def check_stored(self, files: tuple[BackedUpFile, ...]) -> None:
+        """Raise BackupError unless the store lists all chunks of these files."""
+        usable = self._list_usable()
+        for name, size in (chunk for file in files for chunk in file.chunks):
+            if usable.get(name) != size:
+                key = f"{self._repository.store.location}/{self._repository.chunk_key(self._cluster_uid, name)}"
+                raise BackupError(f"{key} was lost during the backup, or is in an archive class")
+
+    def _list_usable(self) -> dict[str, int]:
+        return {
+            name: info.size - self.cipher.overhead_bytes
+            for name, info in self._repository.chunks(self._cluster_uid).items()
+            if not info.is_archived and not self.marks.has(name, "damaged")
+        }
+
+    def _write(self, name: str, data: bytes) -> None:
+        self._repository.write_chunk(self._cluster_uid, name, data)
+        if self.marks.has(name, "damaged"):
+            self.marks.add(name, "verified")
+
+
+class SnapshotCopy:
+    """The copying of one snapshot."""
+
+    def __init__(
+        self, reader: SnapshotReader, uploads: Uploads, pacer: Pacer, progress: Progress, need: Callable[[str], None]
+    ) -> None:
+        """`need` is called with the name of each chunk of the snapshot."""
+        self._reader = reader
+        self._uploads = uploads
+        self._pacer = pacer
+        self._progress = progress
+        self._need = need
+        self._loop = asyncio.get_running_loop()
+        self._owner = Identity(reader.description.cluster_id, reader.description.member).file_owner
+        self._checkpoint = NO_CHECKPOINT
+        self._digests: list[str] = []  # of the chunks of the current file
+        self._done_bytes = 0  # of the files before it
+        self._total_bytes = sum(file.bytes for file in reader.description.files)
+
+    async def run(self, checked: Container[BackedUpFile]) -> tuple[BackedUpFile, ...]:
+        """Copy the files. An earlier backup has verified those in `checked`.
+
+        Raises:
+            CorruptData: a file of the member is damaged.
+            BackupError: the member or the store failed.
+        """
+        files, root = [], checkpoint_name(self._reader.description.index)
+        with contextlib.closing(ChunkedFiles(self._fetch_from_thread)) as view:
+            try:
+                for described in sorted(self._reader.description.files, key=lambda each: each.name != root):
+                    files.append(file := await self._describe(described))
+                    view.show([file])
+                    path = ROOT / file.name
+                    if file.name == root:
+                        self._checkpoint, _ = await asyncio.to_thread(load_root, view, path, self._owner)
+                    elif file not in checked:
+                        await asyncio.to_thread(check_file, view, path, described.bytes, self._owner, self._checkpoint)
+                    for number, chunk in enumerate(file.chunks):
+                        if not self._uploads.has(*chunk):
+                            await self._fetch(file, number)
+                    self._done_bytes += described.bytes
+                    self._progress(self._done_bytes, self._total_bytes)
+                await self._uploads.finish()
+            finally:
+                await self._uploads.abandon()
+        return tuple(files)
+
+    async def _describe(self, file: pb.SnapshotFile) -> BackedUpFile:
+        chunks, self._digests = [], []
+        for offset in range(0, file.bytes, limits.BACKUP_CHUNK_BYTES):
+            size = min(limits.BACKUP_CHUNK_BYTES, file.bytes - offset)
+            await asyncio.to_thread(self._uploads.lock.hold)
+            self._digests.append(await self._reader.checksum(file.name, offset, size))
+            chunks.append((name := self._uploads.cipher.name(self._digests[-1]), size))
+            self._need(name)
+            if self._uploads.has(name, size):
+                await self._pacer.take(size // _CHECKSUM_SPEEDUP)
+        return BackedUpFile(file.name, tuple(chunks))
+
+    def _fetch_from_thread(self, file: BackedUpFile, number: int) -> bytes:
+        return asyncio.run_coroutine_threadsafe(self._fetch(file, number), self._loop).result()
+
+    async def _fetch(self, file: BackedUpFile, number: int) -> bytes:
+        """Return a chunk from the member, and store it if the store lacks it."""
+        (name, size), offset = file.chunks[number], number * limits.BACKUP_CHUNK_BYTES
+        await asyncio.to_thread(self._uploads.lock.hold)
+        data = await self._reader.read(file.name, offset, size, self._digests[number], self._pacer.take)
+        if not self._uploads.has(name, size):
+            await self._uploads.add(name, data)
+        self._progress(self._done_bytes + offset + size, self._total_bytes)
+        return data

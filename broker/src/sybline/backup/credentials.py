@@ -1,0 +1,87 @@
+"""Cleans the AWS SDK's variables and files, as people save them, and keeps their secrets out of error texts."""
+
+import contextlib
+import os
+import re
+import tempfile
+from collections.abc import Iterable, Iterator, MutableMapping
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from sybline.backup.encryption import decode_text
+from sybline.backup.store import BackupError
+from sybline.util.text import trim
+
+_PROXIES: Final = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+_SECRETS: Final = (
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_SECURITY_TOKEN",
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN",
+)
+_FILES: Final = {"AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials", "AWS_CONFIG_FILE": "~/.aws/config"}
+_QUOTED: Final = re.compile(r"""(["'])(.*)\1""", re.DOTALL)
+_QUOTED_LINE: Final = re.compile(r"""(?m)^(\s*\w+\s*=\s*)(["'])([^"'\n]*)\2[ \t]*$""")
+_SECRET_CHARACTERS_MIN: Final = 4  # Hiding a shorter one would garble the text.
+
+
+def clean_variables(environment: MutableMapping[str, str]) -> None:
+    """Remove white space and quotes around the values of the SDK's variables, and remove empty variables.
+
+    `echo` leaves a newline in a Secret, and `docker --env-file` and `kubectl --from-env-file` keep quotes.
+
+    Raises:
+        BackupError: a credential cannot be sent. The SDK's own error would quote it.
+    """
+    for name in [name for name in environment if name.startswith("AWS_") or name.upper() in _PROXIES]:
+        value = trim(environment.pop(name))
+        if quoted := _QUOTED.fullmatch(value):
+            value = trim(quoted[2])
+        if name in _SECRETS:
+            check_credential(name, value)
+        if value:
+            environment[name] = value
+    if "AWS_REGION" in environment:  # Every other SDK reads this name, and EKS sets it.
+        environment.setdefault("AWS_DEFAULT_REGION", environment["AWS_REGION"])
+
+
+def check_credential(name: str, value: str) -> None:
+    """Raise BackupError unless a credential is one line of printable text."""
+    if not value.isprintable() or not (value.isascii() or "SECRET" in name.upper()):
+        raise BackupError(f"{name} contains a line break, or another character that no credential has")
+
+
+@contextlib.contextmanager
+def cleaned_files() -> Iterator[dict[str, str]]:
+    """Yield, by variable, private copies of those files of the SDK that it would reject or misread."""
+    with contextlib.ExitStack() as stack:
+        copies = {}
+        for variable, default in _FILES.items():
+            try:
+                raw = Path(os.environ.get(variable, default)).expanduser().read_bytes()
+                text = _QUOTED_LINE.sub(r"\1\3", "\n".join(decode_text(raw).splitlines()).replace("\xa0", " "))
+            except (OSError, RuntimeError, UnicodeDecodeError):  # The SDK ignores or reports such a file.
+                continue
+            if text.encode() != raw.strip():
+                try:
+                    copy = stack.enter_context(tempfile.NamedTemporaryFile("w", encoding="utf-8"))
+                    copy.write(text)
+                    copy.flush()
+                except OSError as error:
+                    raise BackupError(f"save the file in ${variable} or {default} as UTF-8, without quotes") from error
+                copies[variable] = copy.name
+        yield copies
+
+
+def hide_secrets(text: str, more: Iterable[str | None] = ()) -> str:
+    """Return a text without the credentials and proxy passwords of the environment, and without `more`."""
+    secrets = [*more, *(os.environ.get(name) for name in _SECRETS)]
+    for name, value in os.environ.items():
+        if name.upper() in _PROXIES and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):
+            secrets += [found[1], unquote(found[1])]
+    for secret in sorted(filter(None, secrets), key=len, reverse=True):
+        if len(secret) >= _SECRET_CHARACTERS_MIN:
+            text = text.replace(secret, "***")
+    return text

@@ -1,0 +1,107 @@
+"""Chooses a backup. `latest` follows the history of the data, and never guesses between two histories. Pure.
+
+Each restore and each forced recovery begins a new cluster UID. That continues an older UID only if it began with all of
+the data in the older one's last backup. Otherwise both have data that the other lacks.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from sybline.backup.manifest import Listed, Manifest
+from sybline.backup.store import BackupError
+
+LATEST: Final = "latest"
+ANY_CLUSTER: Final = "*"  # the only one in the store
+
+
+class NoBackup(BackupError):
+    """The store is reachable, and has no backup of the cluster."""
+
+
+def by_cluster_uid(listed: Sequence[Listed]) -> dict[str, list[Listed]]:
+    """Return the backups of each UID by log index, because the clock of the machine that took one may be wrong."""
+    groups: dict[str, list[Listed]] = {}
+    for each in sorted(listed, key=lambda each: (each.index, each.id)):
+        groups.setdefault(each.cluster_uid, []).append(each)
+    return groups
+
+
+def cluster_ids(listed: Sequence[Listed]) -> list[str]:
+    """Return the cluster ids in the readable manifests."""
+    return sorted({each.manifest.cluster_id for each in listed if each.manifest})
+
+
+def of_cluster(listed: Sequence[Listed], cluster_id: str) -> list[Listed]:
+    """Return the backups that may be a cluster's: those of its UIDs, and of UIDs without a readable manifest."""
+    foreign = {each.cluster_uid for each in listed if each.manifest and each.manifest.cluster_id != cluster_id}
+    return [each for each in listed if cluster_id in ("", ANY_CLUSTER) or each.cluster_uid not in foreign]
+
+
+def find_by_id(listed: Sequence[Listed], wanted: str, where: str) -> Listed:
+    """Return the backup with an id, which may have its cluster UID and a slash before it."""
+    found = [each for each in listed if wanted in (each.id, f"{each.cluster_uid}/{each.id}")]
+    if not found:
+        raise BackupError(f"there is no backup {wanted} in {where}; `sybline backup list` shows the ids")
+    if len(found) > 1:
+        names = " or ".join(f"{each.cluster_uid}/{each.id}" for each in found)
+        raise BackupError(f"several clusters have a backup {wanted}: name {names}")
+    return found[0]
+
+
+def choose(listed: Sequence[Listed], wanted: str, where: str, *, cluster_id: str = "", preferred: str = "") -> Manifest:
+    """Return the backup with an id, or the latest.
+
+    The latest is that of `cluster_id` if given, otherwise of `preferred`, otherwise of the store's only cluster.
+    An unreadable manifest is never skipped if it may be the latest, because an older backup lacks messages.
+
+    Raises:
+        NoBackup: the store has none at all, or none of `cluster_id`.
+        BackupError: there is no such backup, or it is ambiguous or unreadable.
+    """
+    clusters = cluster_ids(listed)
+    if not listed:
+        raise NoBackup(f"there is no backup in {where}")
+    if cluster_id in ("", ANY_CLUSTER) and wanted == LATEST:
+        if preferred not in clusters and len(clusters) > 1:
+            raise BackupError(f"{where} has backups of {', '.join(clusters)}: name the source cluster or a backup")
+        cluster_id = preferred if preferred in clusters else ""
+    if not (candidates := of_cluster(listed, cluster_id)):
+        raise NoBackup(f"{where} has no backup of cluster {cluster_id}, only of {', '.join(clusters)}")
+    chosen = _latest(candidates, where) if wanted == LATEST else find_by_id(candidates, wanted, where)
+    if chosen.manifest is None:
+        raise BackupError(f"backup {chosen.id} cannot be used: {chosen.problem}; name another backup")
+    return chosen.manifest
+
+
+def _latest(listed: Sequence[Listed], where: str) -> Listed:
+    groups = list(by_cluster_uid(listed).values())
+    ends = [own[-1] for own in groups if not any(_continues(other, own) for other in groups if other is not own)]
+    ends = sorted(ends or [own[-1] for own in groups], key=lambda each: each.time)
+    # Nothing tells whose backups these are. They are left out only if they are older, as archived ones are.
+    known = {each.cluster_uid for each in listed if each.manifest}
+    ends = [each for each in ends if each.cluster_uid in known or each is ends[-1]]
+    if len(ends) > 1 and ends[-1].cluster_uid in known:
+        choices = "; ".join(map(_describe, ends))
+        raise BackupError(
+            f"the backups in {where} have {len(ends)} histories, so none is the latest. Name a backup, or delete the "
+            f"other history with `sybline backup delete UID`. They end with: {choices}"
+        )
+    return ends[-1]
+
+
+def _continues(later: Sequence[Listed], earlier: Sequence[Listed]) -> bool:
+    """Return whether the cluster of `later` began with all the data of `earlier`."""
+    manifests, last = [each.manifest for each in later if each.manifest], earlier[-1]
+    if origin := next((each.origin for each in manifests if each.origin), None):
+        return origin.cluster_uid == last.cluster_uid and origin.index >= last.index
+    # Release 0.3.0 recorded no origin. A successor follows in time, and goes on with the log in a later term.
+    if not manifests or last.manifest is None:
+        return False
+    first = manifests[0]
+    return first.time_ms > last.manifest.time_ms and first.index > last.index and first.term > last.manifest.term
+
+
+def _describe(end: Listed) -> str:
+    origin = end.manifest.origin if end.manifest else None
+    began = f", a copy of {origin.cluster_uid} as of entry {origin.index}" if origin else ""
+    return f"{end.id} (UID {end.cluster_uid}{began})"

@@ -1,0 +1,80 @@
+"""Keeps pruning away from a running backup, which needs chunks that no manifest names yet.
+
+Backups and pruning each write a lock and then look for the other kind: at least one of them sees the other. A backup
+waits, and pruning is left to the next backup. A lock that is not renewed expires by the store's clock, so a killed
+process blocks nothing for long. Locks are empty and never overwritten, so that they work in a full or a locked bucket.
+"""
+
+import contextlib
+import secrets
+import time
+from typing import Final, Literal
+
+from sybline.backup.store import BackupError, ObjectInfo, ObjectStore
+from sybline.clock import SystemClock
+
+Kind = Literal["backup", "prune"]
+LOCK_S: Final[dict[str, float]] = {"backup": 900.0, "prune": 300.0}  # longer than a request with all its retries
+_RENEWALS: Final = 10  # within the lifetime of a lock
+_RELEASED: Final = "released"  # It cancels a lock that cannot be deleted.
+
+
+class StoreLock:
+    """Announces a backup or a pruning to the others that use the store. Its key is `<kind>-<holder>-<renewal>`."""
+
+    def __init__(self, store: ObjectStore, cluster_uid: str, kind: Kind) -> None:
+        self._store = store
+        self._folder = f"locks/{cluster_uid}"
+        self._kind = kind
+        self._holder = secrets.token_hex(8)
+        self._keys: list[str] = []  # All stay until the release, or a listing in between could miss the lock.
+        self._renewed_s = 0.0
+
+    def hold(self) -> None:
+        """Write the lock, or renew it if that is due.
+
+        Raises:
+            BackupError: the store failed, or this process was paused for so long that the lock may have expired.
+        """
+        now_s = time.monotonic()
+        if self._keys and now_s - self._renewed_s > LOCK_S[self._kind] / 2:
+            raise BackupError(f"the lock {self._keys[-1]} was not renewed in time")
+        if not self._keys or now_s - self._renewed_s > LOCK_S[self._kind] / _RENEWALS:
+            key = f"{self._folder}/{self._kind}-{self._holder}-{len(self._keys)}"
+            self._store.put(key, b"")
+            self._keys.append(key)
+            self._renewed_s = now_s
+
+    def is_held_by(self, kind: Kind) -> bool:
+        """Return whether a lock of this kind is held, and delete expired locks.
+
+        If this lock could not be written, this machine's clock stands in for the store's.
+        """
+        locks = self._store.list_objects(self._folder)
+        if self._keys and self._keys[-1] not in locks:
+            raise BackupError(f"{self._store.location} does not list {self._keys[-1]}, which was just written")
+        now_s = locks[self._keys[-1]].modified_s if self._keys else SystemClock().wall_ms() / 1000
+        parts = {key: [*key.rpartition("/")[2].split("-"), ""][:2] for key in locks}
+        released = {holder for its_kind, holder in parts.values() if its_kind == _RELEASED}
+        if self._keys:
+            self._delete_expired(locks, now_s)
+        return any(
+            its_kind == kind and holder not in released and now_s - locks[key].modified_s <= LOCK_S[kind]
+            for key, (its_kind, holder) in parts.items()
+        )
+
+    def release(self) -> None:
+        """End the lock. If the store fails, it expires."""
+        keys, self._keys = self._keys, []
+        try:
+            for key in keys:
+                self._store.delete(key)
+        except BackupError:
+            with contextlib.suppress(BackupError):
+                self._store.put(f"{self._folder}/{_RELEASED}-{self._holder}", b"")
+
+    def _delete_expired(self, locks: dict[str, ObjectInfo], now_s: float) -> None:
+        with contextlib.suppress(BackupError):  # The bucket may forbid it.
+            for key, info in sorted(locks.items(), key=lambda each: each[1].modified_s):
+                if now_s - info.modified_s > max(LOCK_S.values()):
+                    self._store.delete(key)

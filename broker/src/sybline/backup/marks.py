@@ -1,0 +1,58 @@
+"""What was learned or decided about backups and chunks after they were written.
+
+A mark is an empty object, `marks/<cluster uid>/<backup id or chunk>.<number>.<kind>`. A higher number overrides the
+opposite kind, so marks also work in a bucket that forbids overwriting and deleting.
+"""
+
+import contextlib
+import re
+from collections.abc import Container
+from typing import Final, Literal
+
+from sybline.backup.manifest import Manifest
+from sybline.backup.store import BackupError, ObjectStore
+
+Kind = Literal["pinned", "unpinned", "verified", "damaged"]
+Health = Literal["verified", "unverified", "damaged"]
+_OPPOSITE: Final = {"pinned": "unpinned", "unpinned": "pinned", "verified": "damaged", "damaged": "verified"}
+_KEY: Final = re.compile(rf".*/([\w-]+)\.(\d+)\.({'|'.join(_OPPOSITE)})")
+
+
+class BackupMarks:
+    """The marks of one cluster UID, as of one listing."""
+
+    def __init__(self, store: ObjectStore, cluster_uid: str) -> None:
+        self._store = store
+        self._folder = f"marks/{cluster_uid}"
+        self._numbers: dict[tuple[str, str], int] = {}  # the highest, by subject and kind
+        for found in filter(None, map(_KEY.fullmatch, store.list_objects(self._folder))):
+            self._numbers[found[1], found[3]] = max(int(found[2]), self._number(found[1], found[3]))
+
+    def has(self, subject: str, kind: Kind) -> bool:
+        """Return whether a backup or chunk has a mark. Of two concurrent ones, the cautious one wins."""
+        own, other = self._number(subject, kind), self._number(subject, _OPPOSITE[kind])
+        return own > other or (own == other > 0 and kind in ("pinned", "damaged"))
+
+    def health(self, manifest: Manifest) -> Health:
+        """Return what is known about whether a backup restores."""
+        if self.has(manifest.id, "damaged") or any(self.has(name, "damaged") for name, _ in manifest.chunks()):
+            return "damaged"
+        return "verified" if self.has(manifest.id, "verified") else "unverified"
+
+    def add(self, subject: str, kind: Kind) -> None:
+        """Mark a backup or a chunk. This object remembers the mark even if the store raises BackupError."""
+        if self.has(subject, kind):
+            return
+        overridden = self._number(subject, _OPPOSITE[kind])
+        self._numbers[subject, kind] = overridden + 1
+        self._store.put(f"{self._folder}/{subject}.{overridden + 1}.{kind}", b"")
+
+    def keep_only(self, subjects: Container[str]) -> None:
+        """Delete the marks of backups and chunks that are gone, as far as the store allows it."""
+        with contextlib.suppress(BackupError):
+            for found in filter(None, map(_KEY.fullmatch, self._store.list_objects(self._folder))):
+                if found[1] not in subjects:
+                    self._store.delete(found[0])
+
+    def _number(self, subject: str, kind: str) -> int:
+        return self._numbers.get((subject, kind), 0)

@@ -1,0 +1,126 @@
+"""Verifies backups with the checks of a restore, without a disk, and marks what it finds."""
+
+import contextlib
+from collections.abc import Callable
+from functools import partial
+
+from sybline.backup.chunked_files import ROOT, ChunkedFiles
+from sybline.backup.manifest import BackedUpFile, Manifest
+from sybline.backup.marks import BackupMarks
+from sybline.backup.repository import TRANSFERS_AT_ONCE, DamagedChunk, Progress, Repository, map_ahead
+from sybline.backup.store import BackupError
+from sybline.errors import FailStop
+from sybline.replication.calls.machine_state import check_stored_state
+from sybline.state_machine import versions
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
+from sybline.storage.cold.cold_file import verify_records
+from sybline.storage.errors import BadSnapshot, CorruptData
+from sybline.storage.identity import Identity
+from sybline.storage.snapshot import recover_snapshot
+
+
+class NotVerifiable(BackupError):
+    """This process cannot tell whether a backup restores: it lacks the key, is too old, or the backup is gone."""
+
+
+class Verifier:
+    """Verifies backups of one cluster UID. A cold file that several of them share is read once."""
+
+    def __init__(
+        self, repository: Repository, marks: BackupMarks, progress: Progress, notify: Callable[[str], None]
+    ) -> None:
+        self._repository = repository
+        self._marks = marks
+        self._progress = progress
+        self._notify = notify
+        self._chunks: dict[str, str] = {}  # the problem of each chunk that was read, or ""
+        self._sound_files: set[BackedUpFile] = set()
+        self._done_bytes = 0
+
+    def verify(self, manifest: Manifest) -> list[str]:
+        """Return why a backup does not restore, or nothing if it does.
+
+        Raises:
+            NotVerifiable: nothing is known about this backup.
+            BackupError: the store is unreachable.
+        """
+        try:
+            self._repository.cipher_of(manifest)
+            check_version(manifest)
+        except BackupError as error:
+            raise NotVerifiable(str(error)) from error
+        self._done_bytes = sum(size for name, size in manifest.chunks() if name in self._chunks)
+        in_records = self._check_records(manifest)
+        names = list(dict.fromkeys(name for name, _ in manifest.chunks()))
+        # Read the rest even after a failure, so that the next backup replaces all damaged chunks.
+        for _ in map_ahead(partial(self._try_chunk, manifest), [each for each in names if each not in self._chunks]):
+            pass
+        problems = [text for text in (in_records, *map(self._chunks.get, names)) if text]
+        if problems and not self._repository.has(manifest):
+            raise NotVerifiable(f"backup {manifest.id} was deleted while it was read")
+        self._record(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
+        return problems
+
+    def _check_records(self, manifest: Manifest) -> str:
+        owner = Identity(manifest.cluster_id, manifest.member).file_owner
+        by_name = {each.name: each for each in manifest.files}
+        files = ChunkedFiles(lambda file, at: self._read(manifest, file.chunks[at][0]), ahead=TRANSFERS_AT_ONCE - 1)
+        files.show(manifest.files)
+        try:
+            recovered = recover_snapshot(files, ROOT, owner, index=manifest.index, term=manifest.term)
+            for cold in recovered.cold:
+                if by_name[cold.path.name] not in self._sound_files:
+                    verify_records(files, cold, cold.first_record, cold.length)
+                    self._sound_files.add(by_name[cold.path.name])
+            check_stored_state(load_root(files, ROOT / checkpoint_name(manifest.index), owner)[1])
+        except DamagedChunk:
+            return ""  # It is in `_chunks`.
+        except CorruptData as error:
+            return describe_damage(error)
+        except (BadSnapshot, FileNotFoundError) as error:
+            return str(error)
+        except FailStop as error:
+            raise NotVerifiable(str(error)) from error
+        finally:
+            files.close()
+        return ""
+
+    def _read(self, manifest: Manifest, name: str) -> bytes:
+        try:
+            data = self._repository.read_chunk(manifest, name)
+        except DamagedChunk as error:
+            self._chunks[name] = str(error)
+            raise
+        if name not in self._chunks:
+            self._done_bytes += len(data)
+            self._progress(self._done_bytes, manifest.total_bytes)
+        self._chunks[name] = ""
+        return data
+
+    def _try_chunk(self, manifest: Manifest, name: str) -> None:
+        with contextlib.suppress(DamagedChunk):  # `_read` records it
+            self._read(manifest, name)
+
+    def _record(self, manifest: Manifest, names: list[str], *, is_sound: bool, has_bad_record: bool) -> None:
+        marks = self._marks
+        writes = [partial(marks.add, name, "damaged") for name in names if self._chunks[name]]
+        healed = (name for name in names if not self._chunks[name] and marks.has(name, "damaged"))
+        writes += [partial(marks.add, name, "verified") for name in healed]
+        if is_sound or has_bad_record:
+            writes.append(partial(marks.add, manifest.id, "verified" if is_sound else "damaged"))
+        try:
+            for write in writes:
+                write()
+        except BackupError as error:  # The credentials may be read-only, or the store full.
+            self._notify(f"warning: the result for {manifest.id} is not recorded: {error}")
+
+
+def check_version(manifest: Manifest) -> None:
+    """Raise BackupError if a backup needs a newer release."""
+    if manifest.state_version > versions.KNOWN:
+        raise BackupError(f"backup {manifest.id}: {versions.too_old(manifest.state_version)}")
+
+
+def describe_damage(error: CorruptData) -> str:
+    """Return the place and kind of damage, without the advice for a member's own disk."""
+    return f"{error.path.name} at byte {error.offset}: {error.reason}"

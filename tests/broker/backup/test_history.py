@@ -1,0 +1,83 @@
+"""Which backup is the latest."""
+
+import pytest
+
+from sybline.backup.history import NoBackup, choose
+from sybline.backup.manifest import BackupOrigin, Listed, Manifest
+from sybline.backup.store import BackupError
+
+A, B, C = (letter * 16 for letter in "abc")
+
+
+def backup(
+    uid: str, index: int, time_s: int, origin: BackupOrigin | None = None, term: int = 1, of: str = "orders"
+) -> Listed:
+    manifest = Manifest(time_s * 1000, of, uid, 1, index, term, 3, (), (), origin)
+    return Listed(manifest.id, uid, f"{uid}/{manifest.id}", manifest)
+
+
+def unreadable(listed: Listed) -> Listed:
+    return Listed(listed.id, listed.cluster_uid, listed.key, None, "it is archived")
+
+
+def latest(*listed: Listed, **options: str) -> Manifest:
+    return choose(listed, "latest", "the store", **options)
+
+
+def test_the_latest_backup_follows_restores_despite_wrong_clocks() -> None:
+    last = backup(C, 40, 2, BackupOrigin(B, 35))  # recovered from a member that was ahead of the last backup
+    listed = (
+        backup(A, 10, 9),
+        backup(A, 20, 8),
+        backup(B, 30, 5, BackupOrigin(A, 20)),
+        backup(C, 38, 3, BackupOrigin(B, 35)),
+        last,
+    )
+    assert latest(*listed) == last.manifest
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        backup(B, 99, 9, BackupOrigin(A, 10), term=2),  # a drill, whose own first backup and source are pruned
+        backup(B, 5, 9),  # an empty cluster under the same id
+        backup(B, 99, 1, term=2),  # a drill under release 0.3.0
+    ],
+)
+def test_two_histories_are_listed_and_none_is_chosen(other: Listed) -> None:
+    production = backup(A, 20, 5)
+    with pytest.raises(BackupError, match="2 histories") as raised:
+        latest(production, other)
+    assert all(each.id in str(raised.value) for each in (production, other))
+    assert choose([production, other], production.id, "the store") == production.manifest
+
+
+def test_a_cluster_that_release_0_3_restored_continues_its_predecessor() -> None:
+    successor = backup(B, 30, 6, term=2)
+    assert latest(backup(A, 20, 5), successor) == successor.manifest
+
+
+def test_an_unreadable_manifest_stops_only_a_restore_that_may_need_it() -> None:
+    own, foreign = backup(B, 30, 6), backup(C, 1, 1, of="billing")
+    assert latest(unreadable(backup(A, 20, 5)), unreadable(backup(B, 29, 5)), own) == own.manifest
+    assert latest(own, foreign, unreadable(backup(C, 2, 9)), cluster_id="orders") == own.manifest
+    for newer in (backup(B, 31, 7), backup(A, 1, 7)):
+        with pytest.raises(BackupError, match="it is archived; name another backup"):
+            latest(own, unreadable(newer))
+
+
+def test_the_latest_backup_is_never_guessed_among_several_clusters() -> None:
+    orders, staging = backup(A, 1, 1), backup(B, 2, 2, of="staging")
+    assert latest(orders, preferred="staging") == latest(orders, staging, preferred="orders") == orders.manifest
+    assert latest(orders, staging, cluster_id="staging", preferred="orders") == staging.manifest
+    with pytest.raises(NoBackup, match="no backup of cluster billing, only of orders"):
+        latest(orders, cluster_id="billing")
+    with pytest.raises(BackupError, match="has backups of orders, staging"):
+        latest(orders, staging, preferred="third")
+
+
+def test_an_id_that_two_clusters_share_needs_the_uid() -> None:
+    listed = [backup(A, 1, 1), backup(B, 1, 1)]
+    with pytest.raises(BackupError, match=f"name {A}/"):
+        choose(listed, listed[0].id, "the store")
+    assert choose(listed, f"{B}/{listed[0].id}", "the store").cluster_uid == B

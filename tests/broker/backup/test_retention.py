@@ -1,0 +1,168 @@
+"""What pruning and `sybline backup delete` may delete. The backups here are made up, and marked as verified."""
+
+import hashlib
+import os
+from pathlib import Path
+
+import pytest
+
+from sybline.backup.encryption import EncryptionKey, load_key
+from sybline.backup.locks import LOCK_S, StoreLock
+from sybline.backup.manifest import BackedUpFile, Manifest, decode_manifest, encode_manifest
+from sybline.backup.repository import Repository
+from sybline.backup.retention import Policy, Pruned, Pruning
+from sybline.backup.store import BackupError, DirectoryStore, WriteFailed
+from sybline.cli.main import main
+from sybline.clock import SystemClock
+
+UID, OTHER_UID = "a" * 16, "b" * 16
+DAY_S = 86_400
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Repository:
+    return Repository(DirectoryStore(tmp_path))
+
+
+def add(
+    repository: Repository, index: int, *contents: bytes, uid: str = UID, time_s: int = 0, is_verified: bool = True
+) -> Manifest:
+    chunks = tuple((hashlib.sha256(each).hexdigest(), len(each)) for each in contents)
+    for (name, _), content in zip(chunks, contents, strict=True):
+        repository.write_chunk(uid, name, content)
+    files = (BackedUpFile("log-0000000001", chunks),)
+    manifest = Manifest((time_s or index) * 1000, "orders", uid, 1, index, 1, 3, (), files)
+    repository.save(manifest)
+    if is_verified:
+        repository.marks(uid).add(manifest.id, "verified")
+    return manifest
+
+
+def prune(repository: Repository, keep: int | None = None, keep_for_days: int = 0) -> Pruned:
+    return Pruning(repository, UID, print).run(Policy(keep, keep_for_days * DAY_S * 1000 or None))
+
+
+def indexes(repository: Repository) -> list[int]:
+    return sorted(each.index for each in repository.backups())
+
+
+def test_pruning_keeps_shared_chunks_other_clusters_and_the_newest_backup_despite_a_wrong_clock(
+    repository: Repository,
+) -> None:
+    add(repository, 1, b"old", uid=OTHER_UID)
+    add(repository, 2, b"old", b"shared", time_s=99)
+    newest = add(repository, 3, b"shared", b"new")
+    assert prune(repository, 1).freed_bytes == len(b"old")
+    assert indexes(repository) == [1, 3]
+    assert (repository.chunks(UID).keys(), len(repository.chunks(OTHER_UID))) == (dict(newest.chunks()).keys(), 1)
+    assert len(repository.store.list_objects(f"marks/{UID}")) == 1
+
+
+def test_a_backup_stays_if_its_number_its_age_or_a_pin_keeps_it(repository: Repository, tmp_path: Path) -> None:
+    first, *_ = [
+        add(repository, 10 - days, time_s=SystemClock().wall_ms() // 1000 - days * DAY_S - 60)
+        for days in range(9, 0, -1)
+    ]
+    assert main(["backup", "pin", "--from", str(tmp_path), first.id]) == 0
+    assert main(["backup", "prune", "--from", str(tmp_path), "--keep", "1", "--dry-run"]) == 0
+    assert main(["backup", "prune", "--from", str(tmp_path), "--keep", "2", "--keep-for", "5d"]) == 0
+    assert indexes(repository) == [1, 6, 7, 8, 9]
+    prune(repository, 3, keep_for_days=1)
+    assert indexes(repository) == [1, 7, 8, 9]
+    assert main(["backup", "delete", "--from", str(tmp_path), UID]) == 1, "one of them is pinned"
+    assert main(["backup", "unpin", "--from", str(tmp_path), first.id]) == 0
+    prune(repository, keep_for_days=1)
+    assert indexes(repository) == [9]
+    assert main(["backup", "delete", "--from", str(tmp_path), UID]) == 0
+    assert not any(path.is_file() for path in tmp_path.rglob("*"))
+
+
+def test_the_last_backup_that_is_known_to_restore_is_never_deleted(repository: Repository) -> None:
+    add(repository, 1, b"one", is_verified=False)
+    add(repository, 2, b"two", is_verified=False)
+    assert "none is known to restore" in prune(repository, 1).problems[-1]
+    add(repository, 3, b"three")
+    lost = add(repository, 4, b"four")
+    repository.store.delete(repository.chunk_key(UID, next(lost.chunks())[0]))
+    add(repository, 5, b"five", is_verified=False)
+    prune(repository, 1)
+    assert 3 in indexes(repository)
+    add(repository, 6, b"six")
+    prune(repository, 1)
+    assert indexes(repository) == [6]
+
+
+def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
+    repository: Repository, tmp_path: Path
+) -> None:
+    add(repository, 1, b"kept")
+    StoreLock(repository.store, UID, "backup").hold()
+    repository.store.put(repository.chunk_key(UID, "c" * 64), b"just uploaded")
+    assert prune(repository, 1).is_deferred
+    assert len(repository.chunks(UID)) == 2
+    [lock] = (tmp_path / "locks" / UID).iterdir()
+    os.utime(lock, (0, lock.stat().st_mtime - LOCK_S["backup"] - 1))
+    prune(repository, 1)
+    assert len(repository.chunks(UID)) == 1
+    assert not lock.exists()
+
+
+def test_a_store_that_is_too_full_for_a_lock_is_pruned(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+    def put(key: str, data: bytes) -> None:
+        if len(repository.chunks(UID)) > 2:
+            raise WriteFailed("the quota is exceeded")
+        DirectoryStore.put(repository.store, key, data)
+
+    for index in range(1, 6):
+        add(repository, index, b"%d" % index)
+    monkeypatch.setattr(repository.store, "put", put)
+    assert (prune(repository, 1).freed_bytes, len(repository.chunks(UID))) == (4, 1)
+
+
+def test_a_damaged_manifest_is_not_counted_and_keeps_its_chunks(repository: Repository, tmp_path: Path) -> None:
+    add(repository, 1, b"one")
+    [path] = tmp_path.rglob(f"{add(repository, 2, b'two').id}.json")
+    path.write_bytes(path.read_bytes().replace(b'"term":1', b'"term":2'))
+    assert "unused chunks stay" in prune(repository, 1).problems[0]
+    assert (indexes(repository), len(repository.chunks(UID))) == ([1, 2], 2)
+    add(repository, 3, b"three")
+    assert len(prune(repository, 1).deleted) == 2
+
+
+def test_a_key_is_the_same_however_it_was_saved(tmp_path: Path) -> None:
+    text, ids = "0123456789abcdef" * 3, set()
+    for saved in (text, f"{text}\r\n", f"{text[:20]}\n{text[20:]}\n"):
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            (tmp_path / "key").write_bytes(saved.encode(encoding))
+            ids.add(load_key(tmp_path / "key").key_id)
+    assert len(ids) == 1
+    (tmp_path / "key").write_text("a short password")
+    with pytest.raises(BackupError, match="must have 32 to"):
+        load_key(tmp_path / "key")
+
+
+def test_without_the_key_nobody_can_forge_a_manifest_or_swap_chunks() -> None:
+    key = EncryptionKey(b"k" * 32)
+    manifest = Manifest(0, "orders", UID, 1, 1, 1, 3, (), (), key_id=key.key_id)
+    assert decode_manifest(encode_manifest(manifest, key), None) == manifest
+    with pytest.raises(BackupError, match="without the encryption key"):
+        decode_manifest(encode_manifest(manifest, EncryptionKey(b"x" * 32)), key)
+    assert (key.unseal("one", key.seal("one", b"1")), key.unseal("two", key.seal("one", b"1"))) == (b"1", None)
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("backup", "required: --to"),
+        ("backup --to gs://bucket", "must be s3://BUCKET/PREFIX"),
+        ("backup --to s3:/bucket", "must be s3://BUCKET/PREFIX"),
+        ("backup --to dir --keep 0", "a whole number from 1"),
+        ("backup list --from dir --endpoint localhost:1", "must be https://HOST"),
+        ("backup prune --from dir --keep-for 30", "a duration such as 30d"),
+        ("restore", "required: --from"),
+    ],
+)
+def test_wrong_arguments_are_named(line: str, text: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(line.split())
+    assert text in capsys.readouterr().err

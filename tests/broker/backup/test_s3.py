@@ -1,0 +1,130 @@
+"""The S3 store against a server on loopback: retries, credentials as people save them, and ways to reach a server."""
+
+import itertools
+import os
+import ssl
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from sybline.backup import s3
+from sybline.backup.s3 import S3Store
+from sybline.backup.store import BackupError
+from tests.support import s3_server
+from tests.support.certificates import Authority, write_material
+from tests.support.faulty_s3 import CUT, FLIP, ROLE_KEY_ID, ROLE_TOKEN, FaultyS3
+
+pytestmark = pytest.mark.slow
+
+DATA = os.urandom(4 << 20)
+KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyS3]:
+    monkeypatch.setattr(os, "environ", dict(s3_server.ENVIRONMENT))
+    monkeypatch.setattr(s3, "_RETRY_S", 0)
+    with FaultyS3() as running:
+        yield running
+
+
+def connect(server: FaultyS3, *without: str, **variables: str) -> S3Store:
+    for name in without:
+        del os.environ[name]
+    os.environ.update(variables)
+    return S3Store("s3://backups/orders", server.endpoint)
+
+
+def test_a_download_that_is_cut_again_and_again_goes_on_where_it_ended(server: FaultyS3) -> None:
+    store, calls = connect(server), itertools.count()
+    store.put("chunk", DATA)
+    server.fault = lambda _: CUT if next(calls) < 3 else None
+    assert store.get("chunk", len(DATA) + 1) == DATA
+    starts = [int(each.headers.get("range", "0").strip("bytes=-")) for each in server.requests[1:]]
+    assert starts == sorted(set(starts))
+    assert len(starts) == 4
+
+
+def test_a_cut_listing_and_a_garbled_upload_are_retried(server: FaultyS3) -> None:
+    store, faults = connect(server), iter([FLIP, None, CUT, None])
+    server.fault = lambda _: next(faults)
+    store.put("chunks/one", DATA)
+    assert list(store.list_objects("chunks")) == ["chunks/one"]
+    assert server.objects == {"orders/chunks/one": DATA}
+
+
+def test_a_locked_bucket_takes_the_same_object_twice_but_no_other(server: FaultyS3) -> None:
+    store, server.is_locked = connect(server), True
+    for _ in range(2):
+        store.put("one", b"first")
+    with pytest.raises(BackupError, match="AccessDenied"):
+        store.put("one", b"second")
+
+
+@pytest.mark.parametrize("saved", ["{}\n", "{}\r\n", "\ufeff{}", ' "{}" ', "'{}'", "{}\xa0"])
+def test_variables_are_read_as_people_save_them(server: FaultyS3, saved: str) -> None:
+    values = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SESSION_TOKEN": "the-token", "AWS_REGION": "eu-west-1"}
+    variables = {name: saved.format(value) for name, value in values.items()}
+    connect(server, "AWS_DEFAULT_REGION", AWS_PROFILE="", **variables).put("one", b"")
+    headers = server.requests[0].headers
+    assert "Credential=the-id/" in headers["authorization"]
+    assert ("/eu-west-1/" in headers["authorization"], headers["x-amz-security-token"]) == (True, "the-token")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_credentials_file_from_windows_is_read(server: FaultyS3, tmp_path: Path, encoding: str) -> None:
+    text = '[default]\r\naws_access_key_id = "the-id"\r\naws_secret_access_key = the-secret\r\n'
+    (tmp_path / "credentials").write_bytes(text.encode(encoding))
+    connect(server, *KEYS, AWS_SHARED_CREDENTIALS_FILE=str(tmp_path / "credentials")).put("one", b"")
+    assert "Credential=the-id/" in server.requests[0].headers["authorization"]
+
+
+def test_no_error_prints_a_credential(server: FaultyS3) -> None:
+    server.fault = lambda _: "InvalidToken"
+    with pytest.raises(BackupError, match="InvalidToken") as rejected:
+        connect(server, AWS_SESSION_TOKEN="hush-hush").list_objects("backups")
+    with pytest.raises(BackupError, match="AWS_SESSION_TOKEN contains a line break") as malformed:
+        connect(server, AWS_SESSION_TOKEN="hush\nhush")
+    for error in (rejected.value, malformed.value):
+        assert not any(secret in str(error) for secret in ("hush", s3_server.KEY_ID))
+
+
+@pytest.mark.parametrize("kind", ["IRSA", "pod identity"])
+def test_the_token_of_a_service_account_is_exchanged_for_keys(server: FaultyS3, tmp_path: Path, kind: str) -> None:
+    (token := tmp_path / "token").write_text("of-the-account")
+    variables = {
+        "IRSA": {
+            "AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/backups",
+            "AWS_WEB_IDENTITY_TOKEN_FILE": str(token),
+            "AWS_ENDPOINT_URL_STS": server.endpoint,
+        },
+        "pod identity": {
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{server.endpoint}/credentials",
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": str(token),
+        },
+    }
+    connect(server, *KEYS, **variables[kind]).put("one", b"")
+    exchange, write = server.requests
+    assert "of-the-account" in f"{exchange.body} {exchange.headers}"
+    assert (ROLE_KEY_ID in write.headers["authorization"], write.headers["x-amz-security-token"]) == (True, ROLE_TOKEN)
+
+
+def test_the_bucket_goes_into_the_host_name_and_requests_through_the_proxy(server: FaultyS3) -> None:
+    os.environ["HTTP_PROXY"] = f"{server.endpoint}\n"
+    S3Store("s3://backups/orders", f"http://localhost:{server.server_port}", "virtual").put("one", b"")
+    assert server.requests[0].headers["host"] == f"backups.localhost:{server.server_port}"
+    assert "orders/one" in server.objects
+
+
+@pytest.mark.usefixtures("server")
+def test_a_private_ca_is_trusted_only_if_it_is_named(tmp_path: Path) -> None:
+    authority = Authority()
+    files = write_material(tmp_path, authority.issue(hosts=["127.0.0.1"]), authority)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.certificate, files.key)
+    with FaultyS3(tls=context) as secure:
+        with pytest.raises(BackupError, match="AWS_CA_BUNDLE names"):
+            connect(secure, AWS_MAX_ATTEMPTS="1").put("one", b"")
+        connect(secure, AWS_CA_BUNDLE=f"{files.ca}\n").put("one", b"")
+        assert "orders/one" in secure.objects
