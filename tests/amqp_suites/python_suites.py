@@ -96,6 +96,7 @@ def _pytest(
         "SUITE_OUTCOMES": str(results),
     }
     pytest = (BIN / "python", "-m", "pytest", "-p", "suite_plugin", "-q", "--tb=short", "--disable-warnings")
+    pytest += ("-p", "no:pytest_nameko")  # It is installed for a program, and would load eventlet into every suite.
     options = ("--show-capture=no", f"--timeout={TEST_S}", "-k", selection.expression)
     code = subprocess.run([*pytest, *options, *arguments], cwd=tests, env=environment, timeout=RUN_S).returncode
     found = outcomes.read(results)
