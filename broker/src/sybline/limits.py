@@ -28,7 +28,7 @@ REFUSED_REQUEST_BYTES_MAX: Final = BODY_BYTES_MAX + MESSAGE_OVERHEAD_BYTES
 ERROR_TEXT_BYTES_MAX: Final = 1 * KIB  # The longest error text (wire §4.2).
 QUOTED_NAME_CHARACTERS_MAX: Final = 64  # An error text quotes at most this much of a name.
 FETCH_AMOUNT_MAX: Final = 10_000  # The most messages that one fetch returns. Larger amounts are capped.
-# The same for FetchMessages. With this many of the largest headers and histories, a response still fits in 4 MiB.
+# The same for FetchMessages. It returns fewer if their headers would take the response above 4 MiB.
 FETCHED_MESSAGES_MAX: Final = 32
 BATCH_IDS_MAX: Final = 10_000  # The most message ids in one batch ack or nack.
 MESSAGE_ID_BYTES: Final = 16  # The length of a message id.

@@ -7,11 +7,13 @@ from datetime import UTC, datetime
 
 import pytest
 
+from sybline import limits
 from sybline.addresses import format_amqp_url
 from sybline.api.delivery_columns import COLUMNS_BYTES, Columns
 from sybline.api.wall_time import ToWall
+from sybline.v1 import messaging_pb2, messaging_pb2_grpc
 from sybline.v1 import streams_pb2 as pb
-from tests.broker.amqp.steps import counts, settle, with_queue
+from tests.broker.amqp.steps import counts, settle, until, with_queue
 from tests.broker.rest.rest_site import serving_rest_of
 from tests.support.amqp import Amqp
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
@@ -123,3 +125,16 @@ async def test_the_example_in_the_manual_runs(
     monkeypatch.setenv("AMQP_URL", url)
     await asyncio.to_thread(exec, example, {})
     assert (capsys.readouterr().out, counts(amqp, "orders")) == ("b'hello'\n", (0, 0))
+
+
+async def test_a_fetch_leaves_the_messages_whose_headers_do_not_fit_its_response(amqp: Amqp) -> None:
+    channel = await with_queue(amqp)
+    for number in range(limits.FETCHED_MESSAGES_MAX):
+        channel.publish("q", bytes([number]) * 20_000, headers={"trace": "x" * 120_000})
+    await settle(channel)
+    async with amqp.api.client() as client:
+        fetched = await messaging_pb2_grpc.MessagingStub(client.channel).FetchMessages(
+            messaging_pb2.FetchMessagesRequest(queue="q", max_messages=32), metadata=client.metadata, timeout=HANG_S
+        )
+        assert [each.body[0] for each in fetched.messages] == list(range(16))
+        await until(lambda: counts(amqp) == (16, 16))

@@ -11,6 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeAlias
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.api.context import ApiContext
@@ -165,29 +167,50 @@ class Fetcher:
             if isinstance(reply, Rejected):
                 raise rejection_error(reply)
             assert isinstance(reply, CheckedOut)
-            response = await self._encode_response(call, queue, reply)
+            response, left_out = await self._encode_response(call, queue, reply.deliveries)
         except (asyncio.CancelledError, SyblineError):
             if not is_repeated:  # After a retry, the client may already be processing some of these messages.
                 leasing.add_done_callback(partial(self._requeue, call.caller, queue))
             raise
+        if not is_repeated:
+            self._requeue_deliveries(call.caller, queue, left_out)
         if not is_repeated and isinstance(call.context, HttpContext):
             call.context.on_undelivered.append(partial(self._requeue, call.caller, queue, leasing))
         return response
 
-    async def _encode_response(self, call: Call, queue: str, reply: CheckedOut) -> bytes:
-        size = body_bytes_of(reply.deliveries)
+    async def _encode_response(
+        self, call: Call, queue: str, deliveries: Sequence[Delivery]
+    ) -> tuple[bytes, list[Delivery]]:
+        """Return the response, and the messages that did not fit. A lease bounds only bodies, and not AMQP headers."""
+        size = body_bytes_of(deliveries)
         if size > LARGE_BYTES:
             await self._large_responses.admit(call, size)
-        return await self._encode(call, queue, reply.deliveries)
+        response = await self._encode(call, queue, deliveries)
+        if len(response) <= limits.MESSAGE_BYTES_MAX:
+            return response, []
+        singles = [
+            structs.replace(each, position=each.position + number, count=1)
+            for each in deliveries
+            for number in range(each.count)
+        ]
+        kept = len(singles)
+        while len(response) > limits.MESSAGE_BYTES_MAX and kept > 1:
+            kept //= 2
+            response = await self._encode(call, queue, singles[:kept])
+        return response, singles[kept:]
 
     def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[Outcome]") -> None:
-        """Requeue the messages of an undelivered response. If that fails, their leases expire."""
-        reply = leasing.result()
-        if not isinstance(reply, CheckedOut) or not reply.deliveries:
+        """Requeue the messages of an undelivered response."""
+        if isinstance(reply := leasing.result(), CheckedOut):
+            self._requeue_deliveries(caller, queue, reply.deliveries)
+
+    def _requeue_deliveries(self, caller: Caller, queue: str, deliveries: Sequence[Delivery]) -> None:
+        """Requeue messages that the client does not get. If that fails, their leases expire."""
+        if not deliveries:
             return
         if self._machine().version < Nack.fields_since["undelivered"]:
             return  # The session's next fetch returns the messages.
-        ranges = sorted((each.position, each.count) for each in reply.deliveries)
+        ranges = sorted((each.position, each.count) for each in deliveries)
         command = Nack(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
         self._multiplexer.submit(command, lambda _outcome: None)
 
