@@ -1,7 +1,7 @@
 """`make bench`: what the cluster does beside what the machine can do, in one run, as markdown.
 
     python -m tests.bench [--only NAME ...] [--seconds N] [--messages N] [--members N] [--directory DIR]
-    python -m tests.bench --only backlog-small backlog-large delays install logins soak [--scale 0.1] [--window S]
+    python -m tests.bench --only backlog-small backlog-large delays install logins pauses soak [--scale 0.1]
 
 Without --only: the short sections, on one cluster. The long ones have a cluster of their own each, and fill gigabytes.
 All members, their disks and the clients share this machine; every process is ended by its pid, also after Ctrl-C.
@@ -29,6 +29,7 @@ from tests.bench.install import install
 from tests.bench.logins import logins
 from tests.bench.machine import NoRoom
 from tests.bench.own_cluster import OwnCluster
+from tests.bench.pauses import pauses
 from tests.bench.report import Report, Say
 from tests.bench.sections import SECTIONS as RATES
 from tests.bench.sections import Bench
@@ -44,6 +45,7 @@ LONG_SECTIONS = {
     "delays": delays,
     "install": install,
     "logins": logins,
+    "pauses": pauses,
     "soak": soak,
 }
 

@@ -121,6 +121,9 @@ class Replicas:
         self.index = 0
         self.now_ms = START_MS
         self.log: list[bytes] = []
+        self._begin(version)
+
+    def _begin(self, version: int) -> None:
         if version > versions.FIRST:
             assert self.apply(RaiseVersion(version)) == Done()
         assert self.apply(BootstrapAdmin("root", PASSWORD)) == Done()

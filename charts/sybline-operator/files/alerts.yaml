@@ -129,6 +129,19 @@ groups:
         annotations:
           summary: "Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
+      # Together, these two watch every deletion that no consumer and no administrator asked for.
+      - alert: SyblineMessagesDeleted
+        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}"
+          runbook_url: docs/operations/queues.md#messages-were-deleted
+      - alert: SyblineMessagesDropped
+        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
+          runbook_url: docs/operations/queues.md#messages-were-deleted
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m

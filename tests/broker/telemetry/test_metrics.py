@@ -71,6 +71,9 @@ class Machine:
     def queue_stats(self) -> Iterator[QueueStats]:
         return iter(self._queues)
 
+    def take_deleted_queues(self) -> dict[int, QueueCounters]:
+        return {}
+
     def exchange_count(self) -> int:
         return 2
 

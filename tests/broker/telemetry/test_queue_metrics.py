@@ -1,14 +1,16 @@
 """The metrics of queues that use delivery features."""
 
+from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.queue_metrics import QueueTable
 from tests.broker.telemetry.test_metrics import queue
+from tests.support.replicas import Replicas
 
 
-def scrape(*queues: QueueStats, table: QueueTable | None = None) -> dict[str, float]:
-    lines = (table or QueueTable()).write(queues, now_ms=0).splitlines()
+def scrape(*queues: QueueStats, table: QueueTable | None = None, now_ms=0, deleted=None) -> dict[str, float]:
+    lines = (table or QueueTable()).write(queues, now_ms=now_ms, deleted=deleted or {}).splitlines()
     return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))}
 
 
@@ -53,8 +55,53 @@ def test_the_reasons_that_options_imply_begin_at_zero() -> None:
         queue("a", policy=QueuePolicy(message_ttl_ms=50, overflow="skip")),
         queue("b", policy=QueuePolicy(overflow="drop_oldest"), dead_letters="b-dlq"),
     )
-    assert {name for name in page if any(reason in name for reason in ('"expired"', '"skipped"', '="overflow"'))} == {
+    names = [name for name in page if "_other" not in name]
+    assert {name for name in names if any(reason in name for reason in ('"expired"', '"skipped"', '="overflow"'))} == {
         'sybline_messages_removed_total{queue="a",reason="expired"}',
         'sybline_publish_refused_total{queue="a",reason="skipped"}',
         'sybline_messages_dead_lettered_total{queue="b",reason="overflow"}',
+    }
+
+
+def removals(page):
+    return {name.partition("{")[2]: value for name, value in page.items() if "removed_total" in name and value}
+
+
+def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minutes() -> None:
+    table = QueueTable()
+    scrape(queue("q", number=1), table=table)
+    deleted = {1: QueueCounters(removed={"queue_deleted": 5})}
+    expected = {'queue="q",reason="queue_deleted"}': 5}
+    assert removals(scrape(table=table, deleted=deleted)) == removals(scrape(table=table, now_ms=599_000)) == expected
+    assert removals(scrape(table=table, now_ms=600_000)) == {}
+
+
+def test_the_messages_of_a_queue_that_was_deleted_and_created_again_are_counted_with_the_others() -> None:
+    table = QueueTable()
+    scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
+    deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
+    page = scrape(queue("q", number=2), table=table, deleted=deleted)
+    assert removals(page) == {'queue="_other",reason="queue_deleted"}': 5}
+
+
+def test_what_temporary_queues_remove_between_two_scrapes_is_counted() -> None:
+    replicas, table = Replicas(), QueueTable()
+    machine = replicas.machine
+
+    def scrape_state():
+        return scrape(*machine.queue_stats(), table=table, deleted=machine.take_deleted_queues())
+
+    def fill(name):
+        policy = QueuePolicy(expires_ms=1_000, overflow="drop_oldest")
+        replicas.apply(DeclareQueue(replicas.root, name, name, 2, -1, False, policy=policy))
+        replicas.publish(name, 3)
+
+    assert scrape_state()['sybline_messages_removed_total{queue="_other",reason="queue_expired"}'] == 0
+    fill("scraped")
+    scrape_state()
+    fill("never scraped")
+    replicas.tick(1_000)
+    assert removals(scrape_state()) == {
+        'queue="_other",reason="overflow"}': 2,
+        'queue="_other",reason="queue_expired"}': 4,
     }

@@ -47,6 +47,15 @@ class Comparison:
         self.model.end_entry()
         self._compare_contents()
 
+    def supply_routing_keys(self) -> None:
+        """Do what the leader does for dead letters whose routing keys are only in the log."""
+        machine = self.replicas.machine
+        if machine.lacks_routing_keys():
+            self.model.names = {stats.number: stats.name for stats in machine.queue_stats()}
+            number, wanted = machine.unknown_routing_keys(1_000)
+            keys = {each.body: each.published_key for each in self.model.queues[self.model.names[number]].parked}
+            self.apply(c.RouteDeadLetters(number, tuple((key, keys[position]) for key, position in wanted)))
+
     def pass_time(self, milliseconds: int) -> None:
         self.replicas.now_ms += milliseconds
         self.model.now_ms = self.replicas.now_ms
@@ -101,7 +110,9 @@ class Comparison:
         """Only what it has dropped and cannot move takes a queue beyond its limits (F-7), unless they were lowered."""
         sizes = [each.size for each in queue.messages if (each.state, each.reason) != (PARKED, "overflow")]
         count, body_bytes = len(sizes), sum(sizes)
-        if not queue.policy.limits_exclude_unacked:  # Otherwise leases and requeues do so too (Q-2).
+        is_own_target = any(each.deaths and each.deaths[0][0] == queue.name for each in queue.messages)
+        has_left_out_parked = queue.policy.overflow == "drop_oldest" and queue.parked
+        if not (queue.policy.limits_exclude_unacked or is_own_target or has_left_out_parked):  # See Q-2 and D-8.
             assert count <= max(queue.size, queue.checked[0]), queue
             assert not queue.max_bytes or body_bytes <= max(queue.max_bytes, queue.checked[1]), queue
         queue.checked = count, body_bytes

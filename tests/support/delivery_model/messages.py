@@ -3,6 +3,7 @@
 from collections import Counter
 from dataclasses import replace
 from itertools import takewhile
+from operator import itemgetter
 
 from sybline.state_machine.queues.overflow import TRIMMED_PER_ENTRY_MAX
 from tests.support.delivery_model.queue import DELAYED, LEASED, PARKED, READY, SCHEDULED, Message, Queue
@@ -39,12 +40,12 @@ class Messages:
         return [queue for name, queue in self.queues.items() if name in names]
 
     # --- room (F-7) ---
-    def accepts(self, queue: Queue, new: list[Message]) -> bool:
+    def accepts(self, queue: Queue, new: list[Message], *, is_move: bool = False) -> bool:
         """Return whether the messages fit, or the queue skips them, or it can drop enough for them."""
         sizes = [message.size for message in new]
         if queue.policy.overflow == "skip" or queue.has_room(sizes):
             return True
-        if queue.policy.overflow == "reject":
+        if queue.policy.overflow == "reject" or queue.is_stuck:
             return False
         over, over_bytes = queue.excess(sizes)
         dropped: list[Message] = []
@@ -52,21 +53,26 @@ class Messages:
             if over > 0 or over_bytes > 0:
                 dropped.append(message)
                 over, over_bytes = over - 1, over_bytes - message.size
-        leaving = [message.size for message in (*queue.dropped, *dropped)]
+        leaving = [message.size for message in (*queue.parked, *dropped)]
         if over > 0 or over_bytes > 0:
             # The new messages replace each other, if each of them fits alone. With bytes, the worst case counts.
             ready = [message.size for message in new if message.due_ms <= self.timer_ms]
             if over >= len(ready) or over_bytes > sum(ready) - max(ready, default=0):
                 return False
             leaving += [over_bytes, *[0] * (len(ready) - 2)] if over_bytes > 0 else [0] * over
-        if not queue.has_target:
+        if not queue.has_target or is_move:
             return True
         oldest = min(dropped, key=queue.messages.index, default=None)
-        targets = self._targets(queue, oldest.key if oldest else None)
-        has_route = bool(targets) or oldest is None or queue.policy.drop_unroutable_dead_letters
-        is_waiting = len(queue.parked) > len(queue.dropped)
-        return (
-            has_route and not is_waiting and all(t.has_room(leaving) for t in targets if t.policy.overflow == "reject")
+        targets = self._targets(queue, oldest)
+        if not targets:
+            return targets is None or oldest is None or queue.policy.drop_unroutable_dead_letters
+        waited_for = [t for t in targets if t.policy.overflow != "drop_oldest" and not t.policy.may_miss_dead_letters]
+        return all(target.has_room(leaving) for target in waited_for)
+
+    def _takes(self, target: Queue, letter: Message) -> bool:
+        may_drop = target.policy.overflow == "drop_oldest"
+        return target.has_room_without_dropping(letter.size) or (
+            may_drop and self.accepts(target, [letter], is_move=True)
         )
 
     def store(self, queue: Queue, new: list[Message]) -> None:
@@ -91,7 +97,6 @@ class Messages:
             self.remove(queue, message, "overflow")
             return
         self._park(queue, message, "overflow")
-        queue.dropped.append(message)
         if queue not in self._overflowing:
             self._overflowing.append(queue)
 
@@ -157,8 +162,9 @@ class Messages:
     def expire(self, queues: list[Queue]) -> None:
         """Dead-letter or remove expired messages, wherever they are in their queues (F-4)."""
         timed = [(message.expires_ms, queue, message) for queue in queues for message in queue.messages]
-        due = [each for each in timed if each[0] is not None and each[0] <= self.timer_ms]
-        for _, queue, message in sorted(due, key=lambda each: each[0] or 0):
+        due = sorted((each for each in timed if each[0] is not None and each[0] <= self.timer_ms), key=itemgetter(0))
+        turns = list(dict.fromkeys(queue for _, queue, _ in due))
+        for _, queue, message in sorted(due, key=lambda each: turns.index(each[1])):
             message.expires_ms = None
             if message.state == LEASED:
                 message.is_overdue = True
@@ -182,14 +188,17 @@ class Messages:
 
     # --- dead letters ---
     def remove(self, queue: Queue, message: Message, reason: str) -> None:
-        queue.messages.remove(message)
+        _leave(queue, message)
         queue.removed[reason] += 1
 
     def dead_letter(self, queue: Queue, message: Message, reason: str) -> None:
         if not queue.has_target:
             self.remove(queue, message, reason)
-        elif queue.parked or not self._move(queue, message, reason):
+        elif queue.parked:
             self._park(queue, message, reason)
+        elif not self._move(queue, message, reason):
+            self._park(queue, message, reason)
+            self.watch(queue)
 
     def _park(self, queue: Queue, message: Message, reason: str) -> None:
         message.state, message.reason = PARKED, reason
@@ -201,65 +210,88 @@ class Messages:
                 self.unpark(queue)
 
     def unpark(self, queue: Queue) -> None:
-        queue.dropped.clear()
         if queue in self._overflowing:
             self._overflowing.remove(queue)
         while queue.parked and self._move(queue, queue.parked[0], queue.parked[0].reason):
-            del queue.parked[0]
+            pass
+        self.watch(queue)
 
-    def _targets(self, queue: Queue, key: str | None) -> list[Queue]:
+    def watch(self, queue: Queue) -> None:
+        has_key = bool(queue.parked) and self._targets(queue, queue.parked[0]) is not None
+        queue.is_stuck = has_key and not self.can_unpark(queue)
+
+    def can_unpark(self, queue: Queue) -> bool:
+        if not queue.parked:
+            return False
+        first = queue.parked[0]
+        return self._takers(queue, first, _letter(queue, first, first.reason)) is not None
+
+    def unpark_all(self) -> None:
+        for queue in self.queues.values():
+            if queue not in self._overflowing and not self.can_unpark(queue):
+                self.watch(queue)
+        while movable := [
+            each for each in self.queues.values() if each not in self._overflowing and self.can_unpark(each)
+        ]:
+            if len(movable) > 1:
+                raise UnspecifiedError("the order in which queues get their turns")
+            self.unpark(movable[0])
+
+    def _targets(self, queue: Queue, message: Message | None) -> list[Queue] | None:
+        """Return the queues of a dead letter's route, or None if its routing key is unknown."""
         if queue.own_dlq is not None:
             return [queue.own_dlq]
         if not queue.policy.routes_dead_letters:
             return []
-        return self.route(queue.policy.dead_letter_exchange, _letter_key(queue, key))
+        exchange, key = queue.policy.dead_letter_exchange, queue.letter_key(message)
+        if key is None:
+            return None
+        return self.route(exchange, key) or ([self.queues[key]] if not exchange and key in self.queues else [])
+
+    def _takers(self, queue: Queue, message: Message, letter: Message) -> list[Queue] | None:
+        """Return the queues that take a dead letter, or None if it has to wait (D-8, D-9)."""
+        routed = self._targets(queue, message)
+        if not routed:
+            may_drop = routed is not None and queue.policy.drop_unroutable_dead_letters and queue.has_target
+            return [] if may_drop else None
+        since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, letter.deaths)]
+        targets = [target for target in routed if target.name not in since_rejection or target is queue.own_dlq]
+        takers = [target for target in targets if target is queue or self._takes(target, letter)]
+        may_miss = bool(takers) and all(each in takers or each.policy.may_miss_dead_letters for each in targets)
+        return takers if may_miss or not targets else None
 
     def _move(self, queue: Queue, message: Message, reason: str) -> bool:
-        """Dead-letter a message to all queues of its route or to none, and return whether it has left (D-8, D-9)."""
-        count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
-        deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
-        letter = Message(message.body, message.body, message.size, None, message.priority, message.group, deaths=deaths)
+        """Dead-letter a message to all queues of its route or to none, and return whether it has left."""
+        letter = _letter(queue, message, reason)
         if queue.own_dlq is not None:
             return self.move_in(queue, message, queue.own_dlq, letter)
-        routed = self._targets(queue, message.key)
-        since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, deaths)]
-        targets = [target for target in routed if target.name not in since_rejection]
-        is_above_limit = queue in targets and len(queue.messages) > queue.size
+        routed = self._targets(queue, message) or []
+        is_above_limit = queue in routed and len(queue.messages) > queue.size
         # The bytes of a whole range count once its lease has ended, while the model ends one lease at a time.
-        is_above_limit |= queue in targets and queue.policy.limits_exclude_unacked and queue.max_bytes > 0
-        is_open = is_above_limit or any(self._drops_into(target, queue, letter) for target in targets)
-        if is_open and message.state != PARKED:
+        is_above_limit |= queue in routed and queue.policy.limits_exclude_unacked and queue.max_bytes > 0
+        if is_above_limit and queue.policy.overflow == "drop_oldest" and message.state != PARKED:
             raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
-        if not routed and not (queue.policy.drop_unroutable_dead_letters and queue.has_target):
+        takers = self._takers(queue, message, letter)
+        if takers is None:
             return False
-        if not all(target is queue or self.accepts(target, [letter]) for target in targets):
-            return False
-        if targets:
-            queue.messages.remove(message)
+        letter.key, letter.is_key_known, letter.was_routed = queue.letter_key(message) or "", True, True
+        if takers:
+            _leave(queue, message)
         else:
             self.remove(queue, message, "cycle" if routed else "unroutable")
-        for target in targets:
-            if target.policy.overflow != "skip" or target.has_room([letter.size]):
-                self._store_moved(target, replace(letter, key=_letter_key(queue, message.key)))
+        for target in takers:
+            self._store_moved(target, replace(letter))
         return True
-
-    def _drops_into(self, queue: Queue, other: Queue, new: Message) -> bool:
-        """Return whether a queue rejects a message, and might take it if the other queue had more room."""
-        if queue is other or (queue.policy.overflow, other.policy.overflow) != ("drop_oldest", "reject"):
-            return False
-        is_target = any(other in self._targets(queue, each.key) for each in queue.messages)
-        excludes_bytes = other.policy.limits_exclude_unacked and other.max_bytes > 0
-        return is_target and (excludes_bytes or not self.accepts(queue, [new]))
 
     def move_in(self, source: Queue, message: Message, target: Queue, moved: Message) -> bool:
         """Move a message to its only target, which never skips it, and does not hold its id twice (P-6)."""
         if not (message.id == message.body and any(each.id == message.id for each in target.messages)):
-            if not self.accepts(target, [moved]) or (
-                target.policy.overflow == "skip" and not target.has_room([moved.size])
-            ):
+            if not (self._takes(target, moved) if moved.deaths else target.has_room_without_dropping(moved.size)):
                 return False
             self._store_moved(target, moved)
-        source.messages.remove(message)
+            if not moved.deaths and target.policy.keeps_routing_keys:
+                target.keys_kept_from = max(target.keys_kept_from, moved.body + 1)
+        _leave(source, message)
         return True
 
     def _store_moved(self, target: Queue, moved: Message) -> None:
@@ -268,5 +300,28 @@ class Messages:
         self.store(target, [moved])
 
 
-def _letter_key(queue: Queue, key: str | None) -> str:
-    return queue.policy.dead_letter_routing_key or (queue.name if key is None else key)
+def _leave(queue: Queue, message: Message) -> None:
+    queue.messages.remove(message)
+    if message in queue.parked:
+        queue.parked.remove(message)
+
+
+def moved_copy(message: Message) -> Message:
+    """Return a message as it enters another queue, without its history."""
+    key = message.published_key
+    return Message(
+        message.body,
+        message.body,
+        message.size,
+        key,
+        message.priority,
+        message.group,
+        is_key_known=False,
+        published_key=key,
+    )
+
+
+def _letter(queue: Queue, message: Message, reason: str) -> Message:
+    count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
+    deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
+    return replace(moved_copy(message), deaths=deaths)

@@ -11,7 +11,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.commands.messages import NO_MARKS, plain_runs
 from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS
 from sybline.state_machine.replies import Reason
-from tests.support.delivery_model.messages import Messages
+from tests.support.delivery_model.messages import Messages, moved_copy
 from tests.support.delivery_model.permissions import Role
 from tests.support.delivery_model.queue import LEASED, READY, SCHEDULED, Message, Queue
 from tests.support.delivery_model.routing import Binding
@@ -30,11 +30,16 @@ class Model(Messages):
         """`roles`: of the users that may not do everything."""
         super().__init__()
         self.subscriptions = Subscriptions(self)
+        self.position = 0
+        self.names: dict[int, str] = {}  # Of the queues, by the numbers that the state machine has given them.
         self._roles = roles
 
     def apply(self, command: object, position: int) -> Outcome:
         """Apply a command, which may be one of a batch. A publish has its first message at `position`."""
+        self.position = position
         match command:
+            case c.RouteDeadLetters():
+                self._find_keys(command)
             case c.Enqueue():
                 return self._publish(command, position)
             case c.Tick():
@@ -85,15 +90,17 @@ class Model(Messages):
             case _:
                 return self._settle(queue, command)
 
+    def _find_keys(self, command: c.RouteDeadLetters) -> None:
+        for message in self.queues[self.names[command.queue]].parked:
+            message.is_key_known = True
+
     def _tick(self) -> None:
-        self.subscriptions.expire()
         self.expire(list(self.queues.values()))
+        self.subscriptions.expire()
         self.release_scheduled()
         self.expire_leases()
         self.end_delays()
-        for queue in self.queues.values():
-            if queue.parked and (queue.policy.routes_dead_letters or not queue.dropped):
-                self.unpark(queue)
+        self.unpark_all()
 
     # --- publishing ---
     def _publish(self, command: c.Enqueue, position: int) -> Outcome:
@@ -130,7 +137,17 @@ class Model(Messages):
             due_ms = marks.deliver_at_ms - self.first_offset_ms if marks.deliver_at_ms else due_ms
             key = command.routing_keys[run.key_number]
             messages = [
-                Message(each, each, next(sizes), key, marks.priority, marks.group, marks.ttl_ms, due_ms=due_ms)
+                Message(
+                    each,
+                    each,
+                    next(sizes),
+                    key,
+                    marks.priority,
+                    marks.group,
+                    marks.ttl_ms,
+                    due_ms=due_ms,
+                    published_key=key,
+                )
                 for each in range(position, position + run.count)
             ]
             runs.append((run.key_number, messages))
@@ -219,7 +236,7 @@ class Model(Messages):
                 return Reason.QUEUE_LOCKED
         else:
             queue = self.queues[name] = Queue(name, command.size, command.max_bytes, command.retry_limit, policy, user)
-            queue.is_tracked = policy.tracks_consumers
+            queue.is_tracked = queue.tracks_consumers
             self.routing.bindings.add(Binding("", command.routing_key, name))
             if command.dead_letter:
                 letters = Queue(name + limits.DEAD_LETTER_SUFFIX, 0, 0, -1, DEFAULT_POLICY, user, is_dlq=True)
@@ -234,10 +251,13 @@ class Model(Messages):
             return Reason.OPTION_FIXED
         queue.size, queue.max_bytes = command.size, command.max_bytes
         if policy != queue.policy:
-            grace_ms = 0 if queue.policy.tracks_consumers else limits.SUBSCRIPTION_MS
+            grace_ms = 0 if queue.tracks_consumers else limits.SUBSCRIPTION_MS
+            if policy.keeps_routing_keys and not queue.policy.keeps_routing_keys:
+                queue.keys_kept_from = self.position
             queue.policy, queue.idle_until_ms = policy, 0
-            queue.is_tracked |= policy.tracks_consumers
+            queue.is_tracked |= queue.tracks_consumers
             self.subscriptions.use(queue, grace_ms)
+            self.watch(queue)
         self.room_made(queue)
         return None
 
@@ -255,7 +275,8 @@ class Model(Messages):
             purged = [message for message in queue.in_state(READY, SCHEDULED) if message.id in ids]
         for message in purged:
             self.remove(queue, message, "purged")
-        queue.parked = [message for message in queue.parked if message not in purged]
+        if purged and not command.positions:
+            self.watch(queue)
         self.room_made(queue)
         return len(purged)
 
@@ -267,8 +288,7 @@ class Model(Messages):
             return Reason.QUEUE_NOT_FOUND
         moved = 0
         for message in queue.in_state(READY)[: command.amount]:
-            fresh = Message(message.body, message.body, message.size, None, message.priority, message.group)
-            if not self.move_in(queue, message, self.queues[command.target], fresh):
+            if not self.move_in(queue, message, self.queues[command.target], moved_copy(message)):
                 break
             moved += 1
         self.room_made(queue)

@@ -17,7 +17,7 @@ class Message:
     id: int | None  # None: a second dead letter of the same message, whose id the state machine chooses (D-10).
     body: int  # The log position of its body.
     size: int
-    key: str | None  # None: the queue has not kept it, because it had no use for it (D-8).
+    key: str  # The routing key with which it was published, or last dead-lettered through an exchange.
     priority: int = 0
     group: str = ""
     own_ttl_ms: int = 0
@@ -27,6 +27,9 @@ class Message:
     is_overdue: bool = False  # It expired while it was leased (F-4).
     due_ms: int = 0  # When a scheduled or delayed message is ready.
     latest_due_ms: int = 0  # The state machine chooses the jitter, which may move `due_ms` up to this (F-5).
+    is_key_known: bool = True  # Otherwise only its log entry has the key (D-8).
+    was_routed: bool = False  # It has passed a dead-letter exchange since it was published or redriven.
+    published_key: str = ""
     failures: int = 0
     leases: int = 0
     holder: bytes = b""  # It stays set after the lease has expired (L-6).
@@ -54,10 +57,11 @@ class Queue:
     own_dlq: "Queue | None" = None
     is_dlq: bool = False
     messages: list[Message] = field(default_factory=list)
-    dropped: list[Message] = field(default_factory=list)  # Parked until the end of this log entry (F-7).
     lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.
     removed: Counter[str] = field(default_factory=Counter)  # Without an ack and without a target, by reason (G-3).
     is_tracked: bool = False
+    is_stuck: bool = False  # Its first parked message lacked a route or room when that was last checked (D-4).
+    keys_kept_from: int = 0
     subscriptions: list[Subscription] = field(default_factory=list)
     idle_until_ms: int = 0
     checked: tuple[int, int] = (0, 0)  # Its messages and bytes after the previous log entry.
@@ -68,17 +72,36 @@ class Queue:
     def has_target(self) -> bool:
         return self.own_dlq is not None or self.policy.routes_dead_letters
 
+    @property
+    def tracks_consumers(self) -> bool:
+        return self.policy.single_active_consumer or self.policy.is_temporary
+
+    def letter_key(self, message: Message | None) -> str | None:
+        """Return the routing key of a dead letter, or None until the leader has read it from the log (D-8)."""
+        if self.policy.dead_letter_routing_key:
+            return self.policy.dead_letter_routing_key
+        if message is None:
+            return self.name
+        return (
+            message.key if message.is_key_known or message.was_routed or message.body >= self.keys_kept_from else None
+        )
+
     def in_state(self, *states: str) -> list[Message]:
         return [message for message in self.messages if message.state in states]
 
     def counted(self) -> list[Message]:
         """Return the messages that count toward the limits (Q-2)."""
         excluded = self.in_state(LEASED) if self.policy.limits_exclude_unacked else []
-        return [message for message in self.messages if message not in excluded and message not in self.dropped]
+        leaving = self.parked if self.policy.overflow == "drop_oldest" and not self.is_stuck else []
+        return [message for message in self.messages if message not in excluded and message not in leaving]
 
     def is_above_limits(self) -> bool:
         sizes = [message.size for message in self.counted()]
         return len(sizes) > self.size or 0 < self.max_bytes < sum(sizes)
+
+    def has_room_without_dropping(self, size: int) -> bool:
+        kept = [each.size for each in self.messages if each.state != LEASED or not self.policy.limits_exclude_unacked]
+        return len(kept) < self.size and (not self.max_bytes or sum(kept) + size <= self.max_bytes)
 
     def excess(self, sizes: list[int]) -> tuple[int, int]:
         """Return how many of these new messages, and how many of their bytes, do not fit."""
@@ -92,8 +115,7 @@ class Queue:
     def enter(self, message: Message, timer_ms: int) -> None:
         """Append a message. It is scheduled until it is due (F-1), and its TTL starts then (F-3)."""
         policy = self.policy
-        if not policy.dead_letter_exchange or policy.dead_letter_routing_key:
-            message.key = None
+        message.is_key_known &= policy.keeps_routing_keys and message.key != self.name
         if not (policy.max_priority or policy.routes_dead_letters or self.is_dlq):
             message.priority = 0
         self.messages.append(message)
@@ -120,8 +142,8 @@ class Queue:
         return sorted(ready, key=lambda message: -self.level(message))
 
     def droppable(self) -> list[Message]:
-        """Return the ready messages in the order of overflow. A blocked one counts as the lowest level (F-7)."""
-        return sorted(self.in_state(READY), key=lambda message: 0 if self.is_blocked(message) else self.level(message))
+        """Return the ready messages in the order of overflow, including blocked ones (F-7)."""
+        return sorted(self.in_state(READY), key=self.level)
 
     def backoff_ms(self, failures: int) -> tuple[int, int]:
         """Return the shortest and the longest delay after this many failed attempts (F-5)."""

@@ -4,7 +4,7 @@ from sybline import limits
 from sybline.state_machine.commands import Subscribe, Unsubscribe
 from sybline.state_machine.replies import Reason
 from tests.support.delivery_model.messages import Messages
-from tests.support.delivery_model.queue import LEASED, Queue, Subscription
+from tests.support.delivery_model.queue import LEASED, SCHEDULED, Queue, Subscription
 
 _PROCESS_BYTES = 8
 
@@ -50,7 +50,7 @@ class Subscriptions:
         if queue.subscriptions:
             return
         if queue.policy.exclusive or queue.policy.auto_delete:
-            self.delete(queue)
+            self._retire(queue)
         else:
             self.use(queue)
 
@@ -84,10 +84,22 @@ class Subscriptions:
                 self._end(queue, each)
         for queue in list(self._messages.queues.values()):
             if not queue.subscriptions and 0 < queue.idle_until_ms <= now_ms:
-                if queue.in_state(LEASED):
+                is_due = any(each.due_ms <= self._messages.timer_ms for each in queue.in_state(SCHEDULED))
+                is_busy = queue.in_state(LEASED) or (queue.has_target and (queue.parked or is_due))
+                if is_busy and queue.policy.expires_ms:
                     self.use(queue)
                 else:
-                    self.delete(queue)
+                    self._retire(queue)
+
+    def _retire(self, queue: Queue) -> None:
+        """Delete a temporary queue after its dead letters that can move have done so (F-10)."""
+        if queue.has_target:
+            self._messages.expire([queue])
+            self._messages.unpark(queue)
+        if queue.has_target and queue.parked and not queue.is_stuck:
+            queue.idle_until_ms = self._messages.now_ms + 1
+        else:
+            self.delete(queue)
 
     def delete(self, queue: Queue) -> None:
         """Delete a queue, and its dead-letter queue if that is empty (Q-4, Q-5)."""

@@ -126,15 +126,15 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
 
 
 def _read_limits(arguments: Mapping[str, object]) -> dict[str, Any]:
-    messages = _read_number(arguments, "x-max-length", 1, limits.QUEUE_BYTES_MAX)
-    body_bytes = _read_number(arguments, "x-max-length-bytes", 1, limits.QUEUE_BYTES_MAX)
+    messages = _read_number(arguments, "x-max-length", 0, limits.QUEUE_BYTES_MAX)
+    body_bytes = _read_number(arguments, "x-max-length-bytes", 0, limits.QUEUE_BYTES_MAX)
     overflow = _read(arguments, "x-overflow", str) or "drop-head"
     if overflow not in _OVERFLOWS:
         raise _invalid("x-overflow", f"{overflow!r} is not supported; use drop-head or reject-publish")
     if messages is None and body_bytes is None:
         return {}
     return {
-        "max_messages": messages and min(messages, limits.QUEUE_NUMBER_MAX),
+        "max_messages": 0 if body_bytes == 0 else messages and min(messages, limits.QUEUE_NUMBER_MAX),
         "max_bytes": body_bytes,
         "overflow": _OVERFLOWS[overflow],
         "limits_exclude_unacked": True,

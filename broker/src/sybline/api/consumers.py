@@ -176,7 +176,7 @@ class ConsumerDirectory:
         elsewhere = int.from_bytes(await self._log.barrier(deadline_s=call.remaining_s(), note=note))
         machine = self._machine()
         subscribed = machine.subscription_count(queue)
-        if subscribed or machine.queue_policy(queue).tracks_consumers:
+        if subscribed or machine.tracks_consumers(queue):
             return subscribed
         return elsewhere + self._stream_counts[queue]
 

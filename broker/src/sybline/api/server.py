@@ -35,6 +35,7 @@ from sybline.api.preauth import UnauthenticatedServices
 from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
 from sybline.api.streams.unary import MESSAGING_SERVICE_NAME, build_messaging_service
 from sybline.api.waiters import LongCalls
+from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.process import open_files_max
 
@@ -186,6 +187,7 @@ class ApiServer:
         self._tasks = [
             supervise(_wait_for_termination(server), name="client API", die=self._die),
             supervise(self.directory.keep_reporting(), name="consumer reports", die=self._die),
+            supervise(supply_routing_keys(self.parts.log, self.parts.machine), name="dead-letter keys", die=self._die),
         ]
 
     async def dispatch(self, path: str, context: Context) -> bytes | CallError:

@@ -237,7 +237,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
                 `drop_oldest`. Exclusive and auto-delete queues skip by default, and cannot reject.
             limits_exclude_unacked (bool): Do not count unacked messages toward `max_messages` and `max_bytes`.
             message_ttl_ms (int): Time from when a message is first ready until it expires.
-            max_priority (int): The highest priority level, at most 31. It cannot change later.
+            max_priority (int): The highest priority level, at most 255. It cannot change later.
             retry_delay_ms (int): Backoff after the first failed attempt. A nack's own delay overrides it.
             retry_delay_max_ms (int): The longest backoff. Default: one hour.
             retry_factor (int): Multiplies the backoff after each further failed attempt. Default: 2.

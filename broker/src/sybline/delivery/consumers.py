@@ -73,7 +73,7 @@ class Consumers:
             await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         elif (rejected := await self._open_session(holder, queue)) is not None:
             return rejected
-        subscribes = is_sole or self._machine().queue_policy(queue).tracks_consumers
+        subscribes = is_sole or self._machine().tracks_consumers(queue)
         if not subscribes and (rejected := self._machine().check_fetch(queue)) is not None:
             return rejected
         consumer = self._add(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
@@ -216,7 +216,7 @@ class Consumers:
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
                 continue
-            if consumer.is_subscribed or machine.queue_policy(consumer.queue).tracks_consumers:
+            if consumer.is_subscribed or machine.tracks_consumers(consumer.queue):
                 consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
 
     def _renew_leases(self) -> None:

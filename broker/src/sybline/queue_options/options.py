@@ -188,6 +188,11 @@ class QueueOptions:
         """Whether the queue is exclusive or auto-delete, and so belongs to the program that consumes from it."""
         return bool(self.exclusive or self.auto_delete)
 
+    @property
+    def keeps_nothing(self) -> bool:
+        """Whether the length limit is 0. It is valid only in this form, because 0 turns the other limits off."""
+        return type(self.max_messages) is int and not self.max_messages and self.limits_exclude_unacked is True
+
     def specified(self) -> dict[str, Any]:
         """Return the options that are specified, by name."""
         return {each.name: value for each in FIELDS if (value := getattr(self, each.name)) is not None}
@@ -232,7 +237,9 @@ class QueueOptions:
     def check(self) -> None:
         """Raise InvalidOption, a ValueError, unless every specified option is in its range."""
         for each in FIELDS:
-            if (value := getattr(self, each.name)) is not None:
+            if (value := getattr(self, each.name)) is not None and not (
+                each.name == "max_messages" and self.keeps_nothing
+            ):
                 each.check(value)
 
     # --- settings and definitions ---

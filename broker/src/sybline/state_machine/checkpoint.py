@@ -5,7 +5,7 @@ comparison only: equal states give equal bytes, whatever their history.
 """
 
 from array import array
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, TypeAlias
 
 import msgspec
 
@@ -28,6 +28,7 @@ from sybline.util.binary import column_bytes, column_from
 FORMAT_OF_FIRST: Final = 2
 FORMAT: Final = 3
 _VERSION_AT: Final = 13  # The index of `Root.version`, in every format from FORMAT on.
+_Turns: TypeAlias = tuple[tuple[tuple[int, int], ...], ...]
 
 
 class UnknownCheckpoint(Exception):
@@ -58,6 +59,8 @@ class Root(Stored, frozen=True):
     calendar: bytes = b""
     exchanges: bytes = b""
     subscribing: tuple[tuple[bytes, int], ...] = ()
+    waits: bytes = b""
+    turns: _Turns = ()  # `Timers.served` of each kind, unless all are empty.
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -67,6 +70,8 @@ class Root(Stored, frozen=True):
         "calendar": 3,
         "exchanges": 3,
         "subscribing": 3,
+        "waits": 4,
+        "turns": 4,
     }
 
 
@@ -100,9 +105,16 @@ def begin_capture(state: State, first_page: int) -> Capture:
         calendar=state.calendar.encode(),
         exchanges=state.exchanges.capture(capture),
         subscribing=tuple(state.subscribing.items()),
+        waits=state.waits.encode(),
+        turns=_turns(state),
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
+
+
+def _turns(state: State) -> _Turns:
+    turns = tuple(tuple(sorted(timers.served.items())) for timers in state.timers)
+    return turns if any(turns) else ()
 
 
 def load_checkpoint(data: bytes, reader: PageReader) -> State:
@@ -162,6 +174,9 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.calendar = Calendar.decode(root.calendar)
     state.exchanges.load(root.exchanges, reader)
     state.subscribing = dict(root.subscribing)
+    state.waits.load(root.waits)
+    for timers, served in zip(state.timers, root.turns, strict=False):
+        timers.served = dict(served)
     _join_owners(state, owners)
     _compute(state)
     return state
@@ -182,9 +197,11 @@ def _compute(state: State) -> None:
         state.holdings += len(queue.holdings)
         for consumer in queue.holdings:
             state.holders.setdefault(consumer, {})[queue.number] = queue
-        dead_letters.watch(state, queue)
+        if state.version < 4:
+            dead_letters.watch(state, queue)
         if queue.subscribers is not None:
-            state.subscribed.update(dict.fromkeys(queue.subscribers.by_consumer, queue))
+            for consumer in queue.subscribers.by_consumer:
+                state.add_subscription(consumer, queue)
             if queue.subscribers.connection:
                 state.connection_queues.setdefault(queue.subscribers.connection, {})[queue.number] = queue
         for timers in state.timers:
@@ -217,4 +234,5 @@ def _dump_later_parts(state: State) -> tuple[object, ...]:
         state.calendar.encode(),
         state.exchanges.dump(),
         sorted(state.subscribing.items()),
+        *((state.waits.encode(), _turns(state)) if state.version >= 4 else ()),
     )

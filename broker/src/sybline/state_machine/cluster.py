@@ -5,6 +5,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseVersion, SetClock
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import unparking
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 
@@ -29,6 +30,8 @@ def decide_set_clock(state: State, _meta: Meta, command: SetClock) -> Decision:
 
     def change() -> AnyReply:
         state.calendar.correct(state.now_ms, command.offset_ms)
+        for timers in state.timers:
+            timers.forget_turns()
         return Done()
 
     return change
@@ -51,6 +54,8 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
         return Done(changed=False)
 
     def change() -> AnyReply:
+        if state.version < 4 <= command.version:
+            unparking.begin_version_4(state)
         state.version = command.version
         return Done()
 

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.state_machine.accounts import login
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters, leasing, requeuing, storing, subscriptions, ttl
+from sybline.state_machine.queues import leasing, overflow, requeuing, storing, subscriptions, ttl, unparking
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 
@@ -33,33 +33,28 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             state.producers.expire,
             state.retries.expire,
             state.requests.expire,
-            lambda now_ms, budget: _unpark(state, budget),
+            lambda now_ms, budget: unparking.poll(state, budget),
         )
         if state.version >= 3:
             login.end_lapsed_connections(state)
-            subscriptions.expire(state)
-            ttl.expire_due(state)
+            if state.version >= 4:  # Messages expire before their queue does.
+                ttl.expire_due(state)
+                subscriptions.expire(state)
+            else:
+                subscriptions.expire(state)
+                ttl.expire_due(state)
             storing.release_due(state)
         for step in steps:
             if left <= 0:
                 break
             used = step(now_ms, left)
             left -= used if state.version < 3 else 0
+        if state.version >= 4:
+            overflow.drop_surplus(state)
+            unparking.take_turns(state)
         return Done()
 
     return change
-
-
-def _unpark(state: State, budget: int) -> int:
-    used = 0
-    for number in sorted(state.unparking):
-        owner = state.unparking[number]
-        # The room may have been taken again, and a member that restarted since does not list this queue as due.
-        if dead_letters.has_due(state, owner):
-            used += dead_letters.unpark(state, owner, budget - used)
-        if not dead_letters.needs_ticks(state, owner):
-            del state.unparking[number]
-    return used
 
 
 def next_due_ms(state: State) -> int | None:
@@ -71,7 +66,7 @@ def _dues(state: State) -> Iterator[int]:
     lease = state.dues.first(state.numbers)
     if lease is not None:
         yield lease[0]
-    if any(dead_letters.has_due(state, queue) for queue in state.unparking.values()):
+    if unparking.is_due(state):
         yield state.now_ms
     for timers in (state.timers.delays, state.timers.schedules, state.timers.expiries):
         if (due_ms := timers.next_due_ms()) is not None:
@@ -79,7 +74,7 @@ def _dues(state: State) -> Iterator[int]:
     if (due_ms := subscriptions.next_due_ms(state)) is not None:
         yield due_ms
     memories = (state.idempotency, state.producers, state.retries, state.requests)
-    for part in (state.sessions, state.outside, state.accounts.operations, *memories):
+    for part in (state.timers.surpluses, state.sessions, state.outside, state.accounts.operations, *memories):
         due_ms = part.next_due_ms()
         if due_ms is not None:
             yield due_ms

@@ -76,6 +76,8 @@ def _check_marks(queue: Queue) -> None:
         assert tables.blocked.at(first) is None, "the first message of a group can be delivered (F-8)"
         assert all(map(tables.blocked.at, others)), "the others wait for it (F-8)"
     assert sum(len(keys) - 1 for keys in tables.groups) == tables.blocked.messages
+    by_priority = [(each, span.key, span.count) for each in queue.priorities for span in queue.blocked_at(each) or ()]
+    assert by_priority == sorted((queue.priority_of(span.key), span.key, span.count) for span in tables.blocked)
 
 
 def _ranges(spans: RangeSet) -> list[tuple[int, int]]:
@@ -92,6 +94,7 @@ def _check_sums(queue: Queue) -> None:
     """Counters and bytes equal what they count (B-3)."""
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes == queue.bytes, "bytes are exact"
+    assert queue.parked_bytes == sum(queue.body_bytes(s.key, s.count, s.size_bytes) for s in queue.parked.spans)
     excluded = list(queue.leased) if queue.policy.limits_exclude_unacked else []
     assert queue.excluded == sum(span.count for span in excluded)
     assert queue.excluded_bytes == sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in excluded)
@@ -112,7 +115,8 @@ def _check_leases(state: State, queue: Queue) -> None:
             span = queue.leased.at(key)
             assert span is not None
             assert (span.key, span.holder) == (key, consumer)
-            assert holding.due_ms <= span.deadline_ms == deadline_ms
+            assert span.deadline_ms == deadline_ms
+            assert holding.due_ms <= max(deadline_ms, state.now_ms)
             assert span.acquired_count > 0
             messages += span.count
         assert holding.messages == messages
@@ -140,8 +144,13 @@ def _check_family(state: State, queue: Queue) -> None:
         assert queue.config.dead_letter
     assert state.numbers[queue.number] is queue
     assert queue.keys or queue.dead_letter_of, "an ordinary queue has a binding (R-4)"
-    if dead_letters.needs_ticks(state, queue):
-        assert queue.number in state.unparking, "parked messages move as soon as there is room (D-4)"
+    if state.version < 4:
+        assert queue.number in state.unparking or not dead_letters.needs_ticks(state, queue), "parked ones move (D-4)"
+        return
+    causes = state.waits.causes(queue.number)
+    assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
+    if dead_letters.has_due(state, queue):
+        assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
 
 
 def _check_routing(state: State) -> None:
@@ -174,7 +183,8 @@ def _check_computed(state: State) -> None:
         timers.check_invariants()
     tracked = [(queue, queue.subscribers) for queue in state.queues.values() if queue.subscribers is not None]
     assert state.subscribed == {consumer: queue for queue, each in tracked for consumer in each.by_consumer}
-    assert all(each[-PROCESS_BYTES:] in state.subscribing for each in state.subscribed), "subscriptions expire (T-9)"
+    assert state.subscribed.keys() == {consumer for each in state.subscribed_at.values() for consumer in each}
+    assert state.subscribed_at.keys() <= state.subscribing.keys(), "subscriptions expire (T-9)"
     connections = {session.consumer for session in state.sessions if session.connection is not None}
     assert all(each[-PROCESS_BYTES:] in state.subscribing for each in connections), "connections expire (S-13)"
     assert state.connection_queues.keys() <= connections, "no exclusive queue outlives its connection (F-11)"

@@ -6,23 +6,41 @@ state; an exception there stops the member. A duplicate of a numbered command ge
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, get_args
 
 from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import login, restore
 from sybline.state_machine.invariants import check_invariants
+from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.queues import acks, dead_letters, exchange_admin, leasing, publishing, redrive, subscriptions
+from sybline.state_machine.queues import (
+    acks,
+    dead_letters,
+    exchange_admin,
+    leasing,
+    publishing,
+    redrive,
+    subscriptions,
+    unparking,
+    wait_lists,
+)
 from sybline.state_machine.queues import admin as queues
+from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import StateReads
 from sybline.state_machine.read_exchanges import ExchangeReads
 from sybline.state_machine.read_subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
-from sybline.state_machine.state import Loss, State
+from sybline.state_machine.state import State
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
+
+
+# Those that may give a parked dead letter another route. The deletion of a queue does so too, whatever its cause.
+_ROUTING_COMMANDS = frozenset(
+    (commands.DeclareQueue, commands.Bind, commands.Unbind, *get_args(commands.ExchangeCommand))
+)
 
 
 def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply:
@@ -34,7 +52,12 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
     except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
         state.internal_errors += 1
         decided = Rejected(Reason.INTERNAL, type(error).__name__)
-    reply = decided if isinstance(decided, Reply) else decided()
+    if isinstance(decided, Reply):
+        reply = decided
+    else:
+        reply = decided()
+        if state.waits.lists and type(command) in _ROUTING_COMMANDS:
+            state.waits.wake(wait_lists.ROUTES)
     caller: commands.Caller | None = getattr(command, "caller", None)
     if caller is not None and state.version >= 2:
         state.sessions.use(caller.consumer, state.now_ms)
@@ -62,6 +85,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteQueue: queues.decide_delete_queue,
     commands.Purge: queues.decide_purge,
     commands.Redrive: redrive.decide_redrive,
+    commands.RouteDeadLetters: unparking.decide_route_dead_letters,
     commands.Bind: queues.decide_bind,
     commands.Unbind: queues.decide_unbind,
     commands.SetQueueAccess: queues.decide_set_queue_access,
@@ -133,6 +157,10 @@ class StateMachine(StateReads, ExchangeReads, SubscriptionReads):
     def take_losses(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""
         return self._state.losses.take()
+
+    def take_deleted_queues(self) -> dict[int, QueueCounters]:
+        """Return the final counters of the queues that were deleted since the last call; see `DeletedQueues`."""
+        return self._state.deleted_queues.take(self._state.next_number)
 
     def dump(self) -> bytes:
         """Return the state as of the last applied entry as bytes to compare: equal states give equal bytes."""

@@ -32,14 +32,19 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         return bool(self.dead_letter_exchange or self.dead_letter_routing_key)
 
     @property
+    def keeps_routing_keys(self) -> bool:
+        """Return whether dead letters go to an exchange with the routing key that they came with (D-8)."""
+        return bool(self.dead_letter_exchange) and not self.dead_letter_routing_key
+
+    @property
+    def may_miss_dead_letters(self) -> bool:
+        """Return whether the queue, when full, skips a dead letter that another queue takes, instead of parking it."""
+        return self.overflow == "skip" and (self.exclusive or self.auto_delete)
+
+    @property
     def is_temporary(self) -> bool:
         """Return whether the cluster deletes the queue once it is unused."""
         return self.exclusive or self.auto_delete or self.expires_ms > 0
-
-    @property
-    def tracks_consumers(self) -> bool:
-        """Return whether consumers must subscribe in the log. Other queues know only the consumers with leases."""
-        return self.single_active_consumer or self.is_temporary
 
 
 DEFAULT_POLICY: Final = QueuePolicy()

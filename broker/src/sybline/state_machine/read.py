@@ -17,7 +17,16 @@ from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PasswordHash, Permission, Redrive
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
-from sybline.state_machine.queues import leasing, live_bodies, peeking, publishing, redrive, subscriptions
+from sybline.state_machine.queues import (
+    dead_letter_routes,
+    leasing,
+    live_bodies,
+    peeking,
+    publishing,
+    redrive,
+    subscriptions,
+    wait_lists,
+)
 from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.moves import COPY
@@ -173,6 +182,15 @@ class StateReads:
         found = self._state.queues.get(queue)
         key = -1 if found is None else found.moves.key_of(message_id)
         return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
+
+    def lacks_routing_keys(self) -> bool:
+        """Return whether dead letters are parked until `RouteDeadLetters` supplies their routing keys (D-8)."""
+        return wait_lists.ROUTING_KEYS in self._state.waits.lists
+
+    def unknown_routing_keys(self, most: int) -> tuple[int, list[tuple[int, int]]]:
+        """Return the number of the next queue that lacks keys, and the order keys and positions to look up."""
+        number = next(iter(self._state.waits.lists[wait_lists.ROUTING_KEYS]))
+        return number, dead_letter_routes.unknown_keys(self._state, self._state.numbers[number], most)
 
     def has_moved(self, queue: str) -> bool:
         """Return whether a queue has messages that were delayed, dead-lettered or redriven."""

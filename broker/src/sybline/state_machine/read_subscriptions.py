@@ -20,6 +20,11 @@ class SubscriptionReads:
         found = self._state.queues.get(queue)
         return None if found is None else subscriptions.check_fetch(found, login)
 
+    def tracks_consumers(self, queue: str) -> bool:
+        """Return whether the queue exists, and its consumers must subscribe in the log (T-9)."""
+        found = self._state.queues.get(queue)
+        return found is not None and found.tracks_consumers
+
     def active_consumer(self, queue: str) -> bytes | None:
         """Return the only consumer that may lease now, b"" if none may, or None if there is no such rule (F-9)."""
         found = self._state.queues.get(queue)

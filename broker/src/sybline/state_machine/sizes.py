@@ -72,12 +72,16 @@ class OwnSizes:
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all messages but those of the (key, count) ranges given."""
-        self._left = dict.fromkeys(self._firsts, 0)
+        left: dict[int, int] = {}
         for key, messages in kept:
             for first, start, stop in self._parts(key, messages):
-                self._left[first] += stop - start
-        for first in [first for first, left in self._left.items() if not left]:
-            self._drop(first)
+                left[first] = left.get(first, 0) + stop - start
+        if left:
+            for first in [first for first in self._firsts if first not in left]:
+                self._runs.remove(first)
+        else:
+            self._runs.clear()
+        self._left, self._firsts = left, sorted(left)
 
     def _drop(self, first: int) -> None:
         self._runs.remove(first)

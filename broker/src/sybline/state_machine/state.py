@@ -5,7 +5,7 @@ It holds the log clock, the settings, the accounts, the sessions, the queues and
 
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
-from typing import Final, NamedTuple
+from typing import Final
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
@@ -19,16 +19,17 @@ from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
+from sybline.state_machine.losses import DeletedQueues, Losses
 from sybline.state_machine.ownership import Ownership
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.queues.exchanges import Exchanges
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.queues.routing import Routing
+from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
+from sybline.state_machine.queues.wait_lists import WaitLists
 
 _STALE_DUES: Final = 1024
-_LOSSES_MAX: Final = 1_000  # The most distinct losses between two log lines.
-QUEUE_DELETED: Final = "queue_deleted"
 
 
 class Dues:
@@ -71,37 +72,6 @@ class Dues:
             self.rebuild(queues)
 
 
-class Loss(NamedTuple):
-    """Why messages left a queue without an ack."""
-
-    queue: str
-    reason: str
-    moved_to: str = ""  # The dead-letter queue, or "" if the messages were dropped.
-
-
-class Losses:
-    """Counts the messages that left their queues without an ack since the member last logged them.
-
-    It is not part of a checkpoint, and no decision depends on it.
-    """
-
-    __slots__ = ("_messages",)
-
-    def __init__(self) -> None:
-        self._messages: dict[Loss, int] = {}
-
-    def add(self, loss: Loss, messages: int) -> None:
-        """Count messages. Beyond the limit of distinct losses, further queues are counted together."""
-        if loss not in self._messages and len(self._messages) >= _LOSSES_MAX:
-            loss = Loss("", loss.reason)
-        self._messages[loss] = self._messages.get(loss, 0) + messages
-
-    def take(self) -> dict[Loss, int]:
-        """Return the counts and reset them."""
-        taken, self._messages = self._messages, {}
-        return taken
-
-
 class State:
     """Everything that a checkpoint contains, and what can be computed from it."""
 
@@ -110,6 +80,8 @@ class State:
         "calendar",
         "connection_queues",
         "deleted_messages",
+        "deleted_queues",
+        "dropped_ranges",
         "dues",
         "exchanges",
         "expired_units",
@@ -120,6 +92,7 @@ class State:
         "index",
         "internal_errors",
         "losses",
+        "moved_dead_letters",
         "next_number",
         "now_ms",
         "numbers",
@@ -129,16 +102,18 @@ class State:
         "producers",
         "queues",
         "requests",
+        "retired_queues",
         "retries",
-        "routed_dead_letters",
         "routing",
         "sessions",
         "settings",
         "subscribed",
+        "subscribed_at",
         "subscribing",
         "timers",
         "unparking",
         "version",
+        "waits",
     )
 
     def __init__(self) -> None:
@@ -162,6 +137,8 @@ class State:
         self.deleted_messages = 0  # messages that were deleted together with their queues
         self.internal_errors = 0  # commands that failed while deciding (C-9)
         self.losses = Losses()
+        self.deleted_queues = DeletedQueues()
+        self.waits = WaitLists()
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
         self.numbers: dict[int, Queue] = {}
@@ -170,12 +147,13 @@ class State:
         self.dues = Dues()
         self.timers = QueueTimers.of(self.numbers)
         self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
+        self.subscribed_at: dict[bytes, set[bytes]] = {}  # These consumers by their member process.
         self.connection_queues: dict[bytes, dict[int, Queue]] = {}  # The exclusive queues of each connection.
-        self.unparking: dict[int, Queue] = {}  # owners whose parked messages a tick may move
+        self.unparking: dict[int, Queue] = {}  # Before version 4: the queues whose parked messages ticks poll.
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.
-        self.routed_dead_letters = 0  # The work that it has done, which is limited.
-        self.expired_units = 0
+        # The work that it has done, which is limited.
+        self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
         self.overflowed: dict[Queue, tuple[int, int]] = {}  # The messages and bytes that it has yet to dead-letter.
 
     def begin_entry(self, index: int, now_ms: int) -> None:
@@ -183,7 +161,7 @@ class State:
         self.index = index
         self.now_ms = max(self.now_ms, now_ms)
         self.first_free_key = index * limits.BATCH_MESSAGES_MAX
-        self.routed_dead_letters = self.expired_units = 0
+        self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
 
     def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
         """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown."""
@@ -206,6 +184,19 @@ class State:
         self.queues[name] = self.numbers[queue.number] = queue
         return queue
 
+    def add_subscription(self, consumer: bytes, queue: Queue) -> None:
+        """Index a subscription of a queue."""
+        self.subscribed[consumer] = queue
+        self.subscribed_at.setdefault(consumer[-PROCESS_BYTES:], set()).add(consumer)
+
+    def drop_subscription(self, consumer: bytes) -> Queue:
+        """Remove a subscription from the indexes, and return its queue."""
+        process = consumer[-PROCESS_BYTES:]
+        self.subscribed_at[process].remove(consumer)
+        if not self.subscribed_at[process]:
+            del self.subscribed_at[process]
+        return self.subscribed.pop(consumer)
+
     def drop_holding(self, queue: Queue, consumer: bytes) -> None:
         """Remove a holding that is empty, or whose queue is being deleted."""
         queue.changes()
@@ -217,10 +208,11 @@ class State:
             del self.holders[consumer]
 
     def remove_queue(self, queue: Queue) -> None:
-        """Remove a queue that has no binding and no holding any more."""
-        self.deleted_messages += queue.total
-        if queue.total:
-            self.losses.add(Loss(queue.name, QUEUE_DELETED), queue.total)
+        """Remove a queue that has no binding, no holding and no message any more."""
+        self.deleted_queues.add(queue.number, queue.counted)
+        self.waits.put(queue.number, ())
+        for timers in self.timers:
+            timers.served.pop(queue.number, None)
         self.ownership.release_queue(queue.name)
         del self.queues[queue.name], self.numbers[queue.number]
         self.unparking.pop(queue.number, None)

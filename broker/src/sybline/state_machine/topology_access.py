@@ -9,6 +9,7 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.access import (
     authenticate,
     authorise,
+    authorise_publish,
     destination_entity,
     forbidden,
     is_denied,
@@ -19,6 +20,7 @@ from sybline.state_machine.actions import KEY_ACTIONS, Action
 from sybline.state_machine.commands import AddBinding, Caller, DeclareQueue, RemoveBinding
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues import topics
+from sybline.state_machine.queues.dead_letter_routes import named_target
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
 
@@ -27,7 +29,7 @@ def authorise_declaration(state: State, command: DeclareQueue) -> Rejected | Non
     """Return a rejection unless the caller may create the queue, with its routing key and its dead-letter target."""
     if _is_reply_queue(state, command):
         return None
-    rejected = authorise_options(state, command.caller, command.name, command.policy)
+    rejected = authorise_options(state, command.caller, command.name, command.policy, command.declaration)
     if rejected is not None:
         return rejected
     user, key = command.caller.user, command.routing_key
@@ -53,7 +55,9 @@ def _is_reply_queue(state: State, command: DeclareQueue) -> bool:
     return has_room and may_declare_reply_queue(state, command.caller.user, name)
 
 
-def authorise_options(state: State, caller: Caller, queue: str, policy: QueuePolicy | None) -> Rejected | None:
+def authorise_options(
+    state: State, caller: Caller, queue: str, policy: QueuePolicy | None, declaration: bytes = b""
+) -> Rejected | None:
     """Return a rejection unless the caller may give a queue this policy. An unchanged dead-letter target may stay."""
     rejected = authorise(state, caller, Action.CREATE_QUEUE, (queue,))
     if rejected is not None or policy is None or not policy.routes_dead_letters:
@@ -62,7 +66,15 @@ def authorise_options(state: State, caller: Caller, queue: str, policy: QueuePol
     existing = state.queues.get(queue)
     if existing is not None and _dead_letter_target(existing.policy) == target:
         return None
-    return authorise_target(state, caller.user, *target)
+    exchange, key = target
+    is_amqp = bool(declaration if existing is None else existing.declaration)
+    if not exchange and named_target(state, key, is_amqp=is_amqp) is not None:
+        may_publish = any(authorise_publish(state, caller, each, BY_QUEUE_NAME, key) is None for each in KEY_ACTIONS)
+        if not (may_publish or permits(state, caller.user, Action.CREATE_QUEUE, key)):
+            return forbidden(Action.SUBMIT_MESSAGE, key)
+        if key not in state.routing.keys:
+            return None
+    return authorise_target(state, caller.user, exchange, key)
 
 
 def _dead_letter_target(policy: QueuePolicy) -> tuple[str, str]:

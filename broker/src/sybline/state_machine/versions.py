@@ -40,11 +40,15 @@ class Stored(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
         """Return the names and keys that this adds to the state. Clients must be able to use them at every member."""
         return ()
 
+    def values_since(self) -> int:
+        """Return the version from which members support the values of its fields."""
+        return FIRST
+
 
 def needed_by(value: Stored) -> int:
     """Return the version that a cluster must have reached before this may be written."""
     used = (field.since for field in _later_fields(type(value)) if getattr(value, field.name) != field.default)
-    needed = max(used, default=type(value).since)
+    needed = max(type(value).since, value.values_since(), *used)
     for name in value.new_names():
         if "," in name or name == "*" or name != name.strip():
             return max(needed, FREE_NAMES_SINCE)

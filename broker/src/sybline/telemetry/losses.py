@@ -9,9 +9,9 @@ from typing import Final
 
 import structlog
 
+from sybline.state_machine.losses import Loss, Losses
 from sybline.state_machine.queues.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
-from sybline.state_machine.queues.removal import CYCLE, UNROUTABLE
-from sybline.state_machine.state import Loss, Losses
+from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 
 LOSS_LOG_S: Final = 5.0
 ROUTINE_LOG_S: Final = 300.0
@@ -47,8 +47,8 @@ def write_losses(losses: Mapping[Loss, int]) -> None:
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:
         # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention,
-        # and so does a missing route.
-        write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE) else log.info
+        # and so do a missing route and a queue that expires with messages.
+        write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE, QUEUE_EXPIRED) else log.info
         fields = {"moved_to": loss.moved_to} if loss.moved_to else {}
         write("messages_left_without_ack", queue=loss.queue, reason=loss.reason, messages=messages, **fields)
     rest = ordered[LOSS_LINES_MAX:]

@@ -1,12 +1,13 @@
 """Metrics about one member: replication, disk and sessions. They are read from the member at each scrape."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Protocol
 
 from sybline.replication.counters import Counters, StorageUse
 from sybline.replication.interface import Membership, PeerStatus, ReplicationStatus
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
+from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
 
@@ -19,6 +20,9 @@ class MachineReads(Protocol):
 
     def session_count(self) -> int:
         """Live sessions."""
+
+    def take_deleted_queues(self) -> Mapping[int, QueueCounters]:
+        """The final counters of the queues that were deleted since the last call."""
 
     def exchange_count(self) -> int:
         """Named exchanges."""

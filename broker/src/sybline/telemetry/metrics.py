@@ -177,7 +177,7 @@ class Metrics:
         return [
             write_member(member),
             write_clients(machine, queues),
-            self._queues.write(queues, now_ms=member.now_ms()),
+            self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues()),
         ]
 
 

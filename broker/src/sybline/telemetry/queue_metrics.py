@@ -13,10 +13,11 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.queue_options import fill_ratios
-from sybline.state_machine.queues.deaths import EXPIRED, OVERFLOW
+from sybline.state_machine.queues.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.overflow import SKIPPED
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
+from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
 
@@ -44,6 +45,8 @@ _FILL: Final = Family(
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
 _NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
 _NO_SKIPS: Final = {SKIPPED: 0}
+_NO_REMOVALS: Final = dict.fromkeys((EXPIRED, OVERFLOW, DELIVERY_LIMIT, CYCLE, UNROUTABLE, QUEUE_EXPIRED), 0)
+_DELETED_SHOWN_MS: Final = 600_000
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
     (
         Family("sybline_queue_backlog", "gauge", "Ready plus unacked messages: the number to scale consumers by."),
@@ -85,18 +88,23 @@ _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
         lambda q: q.counters.over_limit,
     ),
     (
+        Family("sybline_messages_redriven_total", "counter", "Dead letters that a redrive moved out of the queue."),
+        lambda q: q.counters.redriven,
+    ),
+    (
         Family("sybline_messages_merged_total", "counter", "Messages moved into this queue that were in it already."),
         lambda q: q.counters.merged,
     ),
 )
+_REMOVED: Final = Family(
+    "sybline_messages_removed_total",
+    "counter",
+    "Messages deleted without an ack, by reason. The series of a deleted queue stay for ten minutes.",
+)
 _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
     (
         Family("sybline_messages_dead_lettered_total", "counter", "Messages that became dead letters, by reason."),
-        lambda q: _expected_losses(q, has_target=True) | q.counters.dead_lettered,
-    ),
-    (
-        Family("sybline_messages_removed_total", "counter", "Messages removed without an ack, by reason."),
-        lambda q: _expected_losses(q, has_target=False) | q.counters.removed,
+        lambda q: _expected_dead_letters(q) | q.counters.dead_lettered,
     ),
     (
         Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected or skipped."),
@@ -110,11 +118,22 @@ class QueueTable:
 
     def __init__(self) -> None:
         self._others = _OtherCounters()
+        self._names: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
+        self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # Until when to show the removals of each.
 
-    def write(self, queues: Iterable[QueueStats], *, now_ms: int) -> str:
-        """Return the queue metrics in the text format. `queues` are in order of creation; `now_ms` is log time."""
+    def write(self, queues: Iterable[QueueStats], *, now_ms: int, deleted: Mapping[int, QueueCounters]) -> str:
+        """Return the queue metrics in the text format.
+
+        Args:
+            queues: All queues, in the order of their creation.
+            now_ms: The log time.
+            deleted: The final counters of the queues that were deleted since the last call, by number.
+        """
         shown, others = _capped(queues)
-        counters = self._others.count(shown, others)
+        counters = self._others.count(shown, others, self._keep_deleted(shown, deleted, now_ms))
+        removed = {each.name: _expected_removals(each) | each.counters.removed for each in shown}
+        removed |= {name: reasons for name, (_, reasons) in self._deleted.items()}
+        removed[OTHER] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
         fills = [sample for queue in shown for sample in _fill_samples(queue.name, [queue])]
         if others:
             shown.append(_sum(others, counters))
@@ -129,7 +148,23 @@ class QueueTable:
         parts += [write_family(_UNACKED_AGE, unacked_ages), write_family(_FILL, fills)]
         for family, reasons_of in _BY_REASON:
             parts.append(write_family(family, _reason_samples(rows, reasons_of)))
-        return "".join(parts)
+        samples = ((label_text(queue=name, reason=why), n) for name, each in removed.items() for why, n in each.items())
+        return "".join([*parts, write_family(_REMOVED, samples)])
+
+    def _keep_deleted(
+        self, shown: list[QueueStats], deleted: Mapping[int, QueueCounters], now_ms: int
+    ) -> dict[int, QueueCounters]:
+        """Keep the removals of deleted queues under their names if possible, and return the counters of the others."""
+        names, self._names = self._names, {queue.number: queue.name for queue in shown}
+        taken, others = set(self._names.values()), {}
+        self._deleted = {name: each for name, each in self._deleted.items() if each[0] > now_ms and name not in taken}
+        for number, counters in deleted.items():
+            name = names.get(number)
+            if name is None or name in taken or len(self._deleted) >= limits.QUEUE_METRIC_SERIES_MAX:
+                others[number] = counters
+            elif counters.removed:
+                self._deleted[name] = now_ms + _DELETED_SHOWN_MS, counters.removed
+        return others
 
 
 _Rows = list[tuple[str, QueueStats]]
@@ -150,13 +185,22 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
             yield f"{labels},{label_text(reason=reason)}", count
 
 
-def _expected_losses(queue: QueueStats, *, has_target: bool) -> dict[str, int]:
-    """Return 0 for each reason that the queue's options imply, in the one of two families that will count it."""
+def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
+    """Return 0 for each reason that the queue's options imply."""
     policy = queue.policy
-    if has_target != bool(queue.dead_letters or policy.routes_dead_letters):
-        return {}
     implied = {EXPIRED: policy.message_ttl_ms > 0, OVERFLOW: policy.overflow == "drop_oldest"}
-    return {reason: 0 for reason, is_implied in implied.items() if is_implied}
+    has_target = queue.dead_letters or policy.routes_dead_letters
+    return {reason: 0 for reason, is_implied in implied.items() if is_implied and has_target}
+
+
+def _expected_removals(queue: QueueStats) -> dict[str, int]:
+    """Return 0 for each reason that is possible with the queue's options, and that an alert watches."""
+    policy = queue.policy
+    if policy.routes_dead_letters:
+        possible = {CYCLE: True, UNROUTABLE: policy.drop_unroutable_dead_letters}
+    else:
+        possible = {EXPIRED: True, OVERFLOW: policy.overflow == "drop_oldest", DELIVERY_LIMIT: queue.retry_limit > 0}
+    return {reason: 0 for reason, is_possible in possible.items() if is_possible and not queue.dead_letters}
 
 
 def _age_s(at_ms: int | None, now_ms: int) -> float:
@@ -227,14 +271,16 @@ class _OtherCounters:
         self._shown: dict[int, QueueCounters] = {}  # likewise, for the queues with series of their own
         self._correction = QueueCounters()  # difference to the sum of the queues' own counters
 
-    def count(self, shown: list[QueueStats], others: list[QueueStats]) -> QueueCounters:
-        """Return the totals as of now. `others` are all queues without series of their own."""
+    def count(
+        self, shown: list[QueueStats], others: list[QueueStats], deleted: Mapping[int, QueueCounters]
+    ) -> QueueCounters:
+        """Return the totals as of now. `others` and `deleted` are all queues without series of their own."""
         now = {queue.number: queue.counters for queue in others}
         if self._seen is None:
             self._correction = _negative(_sum_counters(now.values()))
         else:
-            gone = [counters for number, counters in self._seen.items() if number not in now]
-            moved_in = [_negative(counters) for number, counters in self._shown.items() if number in now]
+            gone = [counters for number, counters in (self._seen | dict(deleted)).items() if number not in now]
+            moved_in = [_negative(each) for number, each in self._shown.items() if number in now or number in deleted]
             self._correction = _sum_counters([self._correction, *gone, *moved_in])
         self._seen, self._shown = now, {queue.number: queue.counters for queue in shown}
         return _sum_counters([self._correction, *now.values()])
@@ -248,6 +294,7 @@ def _sum_counters(counters: Collection[QueueCounters]) -> QueueCounters:
         settled=sum(each.settled for each in counters),
         returned=sum(each.returned for each in counters),
         over_limit=sum(each.over_limit for each in counters),
+        redriven=sum(each.redriven for each in counters),
         merged=sum(each.merged for each in counters),
         dead_lettered=_sum_reasons(each.dead_lettered for each in counters),
         removed=_sum_reasons(each.removed for each in counters),

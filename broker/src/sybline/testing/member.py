@@ -22,6 +22,7 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.client.calls import Call, Channel
 from sybline.clock import SystemClock
+from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.replication.lone_log import LoneLog
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin, OpenSession, PasswordHash, RaiseVersion, SetClock, Tick
@@ -57,7 +58,7 @@ class MemoryMember(Channel):
         assert credential is not None
         log.apply(OpenSession(USER, credential.epoch, hash_token(USER), new_consumer(), FOREVER_MS))
         log.on_applied(self._applied.set, is_awaited=lambda: True)
-        self._ticking = asyncio.create_task(self._tick())
+        self._tasks = [asyncio.create_task(each) for each in (self._tick(), supply_routing_keys(log, parts.machine))]
 
     async def _tick(self) -> None:
         """Apply timed changes when they are due, such as the end of a delay or a TTL."""
@@ -94,7 +95,7 @@ class MemoryMember(Channel):
 
     async def close(self) -> None:
         """End all calls."""
-        tasks = (self._ticking, *self._calls)
+        tasks = (*self._tasks, *self._calls)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -6,10 +6,10 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Bind, DeleteQueue, Purge, RaiseVersion, Redrive, Unbind
+from sybline.state_machine.losses import Loss
 from sybline.state_machine.pages import Paged
 from sybline.state_machine.queues.moves import DeadLetterInfo, MoveRecords
 from sybline.state_machine.replies import AckResult, AnyReply, Done, Moved, Reason, Rejected
-from sybline.state_machine.state import Loss
 from tests.support.replicas import LEASE_MS, Replicas, batch, failures_of, ranges_of, reason_of
 
 
@@ -208,10 +208,9 @@ def test_parked_messages_move_in_order_however_little_room_a_later_one_needs(rep
     assert replicas.fetch(replicas.root, "q-dlq") == large + small
 
 
-def test_room_that_somebody_took_before_the_tick_is_no_room_on_any_member(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A member that was not restarted remembers that there was room; see `expiry`."""
+def test_room_that_somebody_took_before_the_tick_is_no_room_on_any_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll`."""
+    replicas = Replicas(version=3)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     root = replicas.root
     replicas.declare("q", size=6, dead_letter=True)
@@ -240,7 +239,7 @@ def test_many_messages_of_one_piece_are_moved_by_several_commands(
     replicas.fetch(replicas.root, "q")
     replicas.discard(replicas.root, "q", positions)
     assert (replicas.counts("q"), replicas.counts("q-dlq")) == ((0, 0, 3), (2, 0, 0))
-    assert replicas.tick() == 1
+    assert replicas.tick() == 2
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
@@ -254,7 +253,7 @@ def test_many_messages_that_die_together_are_moved_by_several_commands(
     replicas.fetch(replicas.root, "q")
     replicas.give_back(replicas.root, "q", positions)
     assert (replicas.counts("q"), replicas.counts("q-dlq")) == ((0, 0, 3), (2, 0, 0))
-    assert replicas.tick() == 1
+    assert replicas.tick() == 2
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 

@@ -3,10 +3,22 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Ack, Checkout, DeclareQueue, EnqueueFrame, EnqueueRun, Marks, Tick
+from sybline.state_machine.commands import (
+    Ack,
+    Checkout,
+    ConfigureQueue,
+    DeclareQueue,
+    EnqueueFrame,
+    EnqueueRun,
+    Marks,
+    Subscribe,
+    Tick,
+    Unsubscribe,
+)
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.queues import moves, storing, ttl
-from sybline.state_machine.replies import Done, Reason
+from sybline.state_machine.queues import deletion, moves, overflow, requeuing, storing, ttl, unparking
+from sybline.state_machine.replies import Done, Enqueued, Reason
+from tests.broker.state_machine.accounts.test_connections import connect
 from tests.support.replicas import Replicas, positions_of, ranges_of
 
 
@@ -15,6 +27,8 @@ def replicas(monkeypatch):
     monkeypatch.setattr(storing, "RELEASED_PER_TICK_MAX", 4)
     monkeypatch.setattr(ttl, "EXPIRED_PER_ENTRY_MAX", 4)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 6)
+    monkeypatch.setattr(unparking, "MOVES_PER_TICK_MAX", 4)
+    monkeypatch.setattr(unparking, "TURNS_PER_TICK_MAX", 4)
     return Replicas()
 
 
@@ -42,16 +56,50 @@ def test_due_messages_move_over_several_ticks_in_the_order_of_their_times(replic
     assert replicas.stats("q").counters.redelivered == 0
 
 
-def test_a_queue_with_a_backlog_of_due_messages_delays_another_by_one_tick(replicas):
+def backlog_of_delays(replicas, name, messages, after_ms):
+    publish(replicas, name, (messages, Marks(delay_ms=after_ms)))
+    return lambda: replicas.stats(name).scheduled
+
+
+def backlog_of_expiries(replicas, name, messages, after_ms):
+    publish(replicas, name, *[(1, Marks(ttl_ms=after_ms))] * messages)
+    return lambda: replicas.stats(name).ready
+
+
+def backlog_of_retries(replicas, name, messages, after_ms):
+    publish(replicas, name, (messages, Marks()))
+    replicas.give_back(replicas.root, name, replicas.fetch(replicas.root, name), delays_ms=[after_ms] * messages)
+    return lambda: replicas.stats(name).delayed
+
+
+def backlog_of_leases(replicas, name, messages, after_ms):
+    publish(replicas, name, *[(1, Marks(priority=n % 2)) for n in range(messages)])
+    for _ in range(messages):
+        replicas.fetch(replicas.root, name, 1, lease_ms=after_ms)
+    return lambda: replicas.stats(name).leased
+
+
+def backlog_of_dead_letters(replicas, name, messages, after_ms):
+    publish(replicas, name, (messages, Marks()))
+    replicas.apply(ConfigureQueue(replicas.root, name, 100, -1, 0, QueuePolicy(dead_letter_routing_key="later")))
+    replicas.discard(replicas.root, name, replicas.fetch(replicas.root, name))
+    return lambda: replicas.stats(name).parked
+
+
+@pytest.mark.parametrize(
+    "backlog", [backlog_of_delays, backlog_of_expiries, backlog_of_retries, backlog_of_leases, backlog_of_dead_letters]
+)
+def test_an_older_backlog_delays_the_work_of_another_queue_by_two_ticks_at_most(replicas, backlog, monkeypatch):
+    monkeypatch.setattr(requeuing, "DELAYS_PER_TICK_MAX", 4)
+    monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
     declare(replicas, "busy")
     declare(replicas, "other")
-    publish(replicas, "busy", (4, Marks(delay_ms=100)), (40, Marks(delay_ms=102)))
-    publish(replicas, "other", (1, Marks(delay_ms=101)))
-    replicas.now_ms += 200
-    replicas.apply(Tick())
-    replicas.apply(Tick())
-    assert replicas.stats("other").ready == 1
-    assert replicas.stats("busy").scheduled > 30
+    busy, other = backlog(replicas, "busy", 24, 100), backlog(replicas, "other", 1, 150)
+    declare(replicas, "later")
+    for _ in range(2):
+        replicas.now_ms += 200
+        replicas.apply(Tick())
+    assert (other(), busy() > 10) == (0, True)
 
 
 def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_through_acks(replicas, monkeypatch):
@@ -84,7 +132,7 @@ def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_throug
 
 def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_removes(replicas):
     declare(replicas, "q", dead_letter=True)
-    _, ids = publish(replicas, "q", (10, Marks(ttl_ms=100)), (1, Marks()))
+    _, ids = publish(replicas, "q", *[(1, Marks(ttl_ms=100))] * 10, (1, Marks()))
     replicas.now_ms += 100
     fetches = [positions_of(replicas.apply(Checkout(replicas.root, "q", 100, 1 << 20, 1000))) for _ in range(3)]
     assert fetches == [[], [], ids[10:]]
@@ -99,13 +147,65 @@ def test_a_run_without_a_dead_letter_target_expires_in_one_step(replicas):
     assert replicas.stats("q").counters.removed == {"expired": 100_000}
 
 
-def test_a_frame_dead_letters_its_overflow_up_to_the_budget_and_the_rest_is_rejected(replicas):
-    declare(replicas, "dead")
+def test_a_message_behind_a_batch_that_has_expired_is_delivered_at_once(replicas):
+    declare(replicas, "q", dead_letter=True)
+    _, ids = publish(replicas, "q", (50, Marks(ttl_ms=100)), (1, Marks()))
+    replicas.now_ms += 100
+    assert replicas.fetch(replicas.root, "q") == ids[50:]
+    replicas.tick()
+    assert replicas.fetch(replicas.root, "q-dlq") == ids[:50]
+
+
+def test_a_queue_that_drops_its_oldest_takes_bursts_above_the_budget_while_its_target_has_room(replicas):
+    declare(replicas, "dead", 38)
     declare(replicas, "q", 2, overflow="drop_oldest", dead_letter_routing_key="dead")
-    reply, ids = publish(replicas, "q", (20, Marks()))
-    assert [(each.refused.reason, each.stored) for each in reply.keys] == [(Reason.QUEUE_FULL, 8)]
-    assert replicas.counts("q") == (2, 0, 0)
-    assert (replicas.fetch(replicas.root, "dead"), replicas.fetch(replicas.root, "q")) == (ids[:6], ids[6:8])
+    (first, ids), (second, more) = (publish(replicas, "q", (20, Marks())) for _ in range(2))
+    assert (type(first), type(second)) == (Enqueued, Enqueued)
+    assert [each.refused.reason for each in publish(replicas, "q", (1, Marks()))[0].keys] == [Reason.QUEUE_FULL]
+    replicas.tick()
+    assert (replicas.fetch(replicas.root, "dead"), replicas.fetch(replicas.root, "q")) == (ids + more[:18], more[18:])
+
+
+@pytest.mark.parametrize(("acked", "dropped"), [(0, 10), (5, 5)])
+def test_ticks_drop_what_a_publish_could_not_unless_consumers_make_room(replicas, monkeypatch, acked, dropped):
+    monkeypatch.setattr(overflow, "DROPPED_PER_ENTRY_MAX", 2)
+    monkeypatch.setattr(overflow, "_INSPECTED_MAX", 2)
+    declare(replicas, "q", 10, overflow="drop_oldest")
+    for _ in range(10):
+        replicas.publish("q")
+    ids = replicas.publish("q", 10)
+    assert replicas.counts("q") == (17, 0, 0)
+    if acked:
+        replicas.settle(replicas.root, "q", replicas.fetch(replicas.root, "q", acked))
+    replicas.tick()
+    assert (replicas.fetch(replicas.root, "q"), replicas.stats("q").counters.removed) == (ids, {"overflow": dropped})
+
+
+@pytest.mark.parametrize("option", ["auto_delete", "exclusive"])
+def test_a_temporary_queue_moves_its_dead_letters_before_it_is_deleted(replicas, option):
+    declare(replicas, "dead")
+    declare(replicas, "q", overflow="skip", dead_letter_routing_key="dead", **{option: True})
+    ids, root = replicas.publish("q", 30), replicas.root
+    replicas.apply(Subscribe(root, "q", root.consumer, ""))
+    replicas.discard(root, "q", replicas.fetch(root, "q"))
+    replicas.apply(Unsubscribe("q", root.consumer, 0))
+    replicas.tick()
+    replicas.tick(1)
+    assert (replicas.machine.queue("q"), replicas.fetch(root, "dead")) == (None, ids)
+
+
+def test_the_exclusive_queues_of_a_connection_are_deleted_over_several_ticks(replicas, monkeypatch):
+    monkeypatch.setattr(deletion, "RETIRED_PER_ENTRY_MAX", 2)
+    connection = connect(replicas, "client")
+    for name in "abcde":
+        policy = QueuePolicy(exclusive=True, overflow="skip")
+        assert replicas.apply(DeclareQueue(connection, name, name, 1, -1, False, policy=policy)) == Done()
+    replicas.logout(connection)
+    counts = [replicas.machine.queue_count()]
+    for _ in range(2):
+        replicas.tick(1)
+        counts.append(replicas.machine.queue_count())
+    assert (counts, replicas.machine.session_count()) == ([3, 1, 0], 1)
 
 
 def test_a_cycle_longer_than_the_history_is_stopped(replicas, monkeypatch):

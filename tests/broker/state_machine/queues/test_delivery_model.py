@@ -268,6 +268,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
     def _tick(self) -> None:
         """Tick until nothing is due. The last tick shows that the model has nothing to do either."""
         for _ in range(100):
+            self.comparison.supply_routing_keys()
             due_ms = self.replicas.machine.next_due_ms()
             self._apply(c.Tick())
             if due_ms is None or due_ms > self.replicas.now_ms:

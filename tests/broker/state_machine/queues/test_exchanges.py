@@ -137,7 +137,7 @@ def test_only_a_topic_exchange_limits_the_wildcards_of_a_pattern(replicas: Repli
 
 
 def test_each_count_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"EXCHANGES": 2, "TOPIC_PATTERNS": 1, "QUEUES_PER_KEY": 2, "BINDINGS": 9}.items():
+    for name, value in {"EXCHANGES": 2, "TOPIC_PATTERNS": 1, "BINDINGS_PER_KEY": 2, "BINDINGS": 9}.items():
         monkeypatch.setattr(limits, f"{name}_MAX", value)
     declare(replicas, "t", "topic")
     declare(replicas, "f", "fanout")

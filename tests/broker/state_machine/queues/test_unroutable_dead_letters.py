@@ -14,9 +14,9 @@ from sybline.state_machine.commands import (
     DeleteQueue,
     Tick,
 )
+from sybline.state_machine.losses import Loss
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Done, Enqueued, Rejected
-from sybline.state_machine.state import Loss
 from tests.support.replicas import Replicas, batch
 
 TTL_MS = 100

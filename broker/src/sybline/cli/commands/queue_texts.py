@@ -67,6 +67,7 @@ def describe_queue(queue: pb.Queue) -> str:
         ("waiting", waiting if counts.delayed or counts.waiting else ""),
         ("oldest", format_duration(counts.oldest_ms) if counts.oldest_ms else ""),
         ("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"),
+        ("redriven", f"{totals.redriven:,}" if totals.redriven else ""),
         *((f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())),
         *((f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())),
         *status_rows(queue),

@@ -276,7 +276,7 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
 def end_lapsed_connections(state: State) -> None:
     """End some connections of the member processes that have not renewed theirs (S-13).
 
-    Each consumer and exclusive queue counts against the budget, but those of one connection always go together.
+    Each consumer and exclusive queue counts against the budget.
     """
     lapsed = (state.sessions.connections_of(process) for process in subscriptions.lapsed_processes(state))
     ended, left = [], subscriptions.ENDED_PER_TICK_MAX
@@ -307,14 +307,18 @@ def expire(state: State, now_ms: int, budget: int) -> int:
 
 
 def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
-    """Requeue the leases of an ended session, remove it after the last one, and return the work done.
+    """Delete the queues and requeue the leases of an ended session, remove it after the last, and return the work done.
 
     With `counted`, each lease counts as a failed attempt.
     """
-    for _, queue in sorted(state.connection_queues.get(session.consumer, {}).items()):
-        deletion.delete_with_empty_dead_letters(state, queue)
+    owned = state.connection_queues.get(session.consumer, {})
+    most = deletion.RETIRED_PER_ENTRY_MAX - state.retired_queues if state.version >= 4 else None
+    for number in sorted(owned)[:most]:
+        deletion.retire(state, owned[number])
     used = leasing.release(state, session.consumer, counted=counted, budget=budget)
-    if session.consumer not in state.holders:
+    if session.consumer in state.connection_queues:  # The next tick goes on, after the other sessions that are due.
+        state.sessions.schedule(session, state.now_ms + 1)
+    elif session.consumer not in state.holders:
         state.sessions.remove(session)
         state.retries.forget(session.consumer)
         if not is_external(session.consumer):  # An external session may continue.

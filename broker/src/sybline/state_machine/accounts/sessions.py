@@ -253,7 +253,7 @@ class Sessions:
             assert len(session.tokens) <= limits.TOKENS_PER_SESSION_MAX
             assert session.live_until_ms == max(session.tokens.values(), default=0)
             assert all(self._by_token[token_hash] is session for token_hash in session.tokens)
-            assert session.due_ms <= session.ends_ms
+            assert session.due_ms <= session.ends_ms or session.connection is not None  # Its queues may take longer.
             assert (session.due_ms, consumer) in dues, "the end of every session is in the heap"
 
 

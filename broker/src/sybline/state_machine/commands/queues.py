@@ -5,9 +5,15 @@ from typing import ClassVar, TypeAlias
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
 from sybline.state_machine.policy import QueuePolicy
 
+_PRIORITY_MAX_BEFORE_V4 = 31
+
 
 def _dead_letter_names(policy: QueuePolicy | None) -> tuple[str, ...]:
     return () if policy is None else (policy.dead_letter_exchange, policy.dead_letter_routing_key)
+
+
+def _options_since(size: int, policy: QueuePolicy | None) -> int:
+    return 4 if not size or (policy is not None and policy.max_priority > _PRIORITY_MAX_BEFORE_V4) else 1
 
 
 class DeclareQueue(Command, frozen=True, tag=16):
@@ -24,6 +30,9 @@ class DeclareQueue(Command, frozen=True, tag=16):
 
     def new_names(self) -> tuple[str, ...]:
         return self.name, self.routing_key, *_dead_letter_names(self.policy)
+
+    def values_since(self) -> int:
+        return _options_since(self.size, self.policy)
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -98,6 +107,9 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     def new_names(self) -> tuple[str, ...]:
         return _dead_letter_names(self.policy)
 
+    def values_since(self) -> int:
+        return _options_since(self.size, self.policy)
+
 
 class SetQueueOwner(Command, frozen=True, tag=24):
     """Set the owner of a queue, or remove it by one without a name (M-1)."""
@@ -119,6 +131,14 @@ class DeleteOwnedQueue(Command, frozen=True, tag=25):
     since = 3
 
 
+class RouteDeadLetters(Command, frozen=True, tag=26):
+    """Supply the routing keys of parked messages, which the leader has read from their log entries (D-8)."""
+
+    queue: int  # Its number.
+    routing_keys: tuple[tuple[int, str], ...]  # By order key.
+    since = 4
+
+
 QueueCommand: TypeAlias = (
     DeclareQueue
     | DeleteQueue
@@ -130,4 +150,5 @@ QueueCommand: TypeAlias = (
     | ConfigureQueue
     | SetQueueOwner
     | DeleteOwnedQueue
+    | RouteDeadLetters
 )

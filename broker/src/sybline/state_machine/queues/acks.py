@@ -17,7 +17,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import dead_letters, leasing, requeuing
+from sybline.state_machine.queues import dead_letters, leasing, removal, requeuing
 from sybline.state_machine.queues.deaths import DISCARDED
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
@@ -105,7 +105,7 @@ def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
     # An ack that is not remembered needs no classification if its consumer leases all messages, as is usual.
     if command.is_final and (spans := _find_all_leased(queue, command)):
         return partial(_ack_leased, state, queue, spans)
-    settle = partial(_settle, queue)
+    settle = partial(removal.remove, state, queue, reason=removal.ACKED)
     classified = _classify(state, queue, command, Outcome.ACKED)
     return classified.decision(leased=settle, former=settle, is_final=command.is_final)
 
@@ -136,14 +136,9 @@ def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyRep
     for span in spans:
         messages += span.count
         queue.end_lease(span)
-        _settle(queue, span)
+        removal.remove(state, queue, span, removal.ACKED)
     dead_letters.room_made(state, queue)
     return AckResult(messages, ())
-
-
-def _settle(queue: Queue, span: MessageRange) -> None:
-    queue.counters.settled += span.count
-    queue.leave(span.key, span.count, span.size_bytes)
 
 
 def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:

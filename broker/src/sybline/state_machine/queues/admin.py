@@ -113,6 +113,7 @@ def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyRepl
         letters.changes()
         letters.config = letters_config  # an adopted queue may contain more than its new size (D-6)
         letters.owner = queue
+        state.waits.wake(letters.number)
         queue.dead_letters = letters
     state.routing.bind(command.routing_key, queue)
     return Done()
@@ -140,19 +141,27 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
 
     def change() -> AnyReply:
         queue.changes()
+        # Consumers that are open already need some time to subscribe.
+        grace_ms = 0 if queue.tracks_consumers else limits.SUBSCRIPTION_MS
         if config != queue.config:
             queue.declared, queue.config = queue.declared or queue.config, config
-        if policy != queue.policy:
-            queue.declared_policy = queue.declared_policy or queue.policy
-            # Consumers that are open already need some time to subscribe.
-            grace_ms = 0 if queue.policy.tracks_consumers else limits.SUBSCRIPTION_MS
-            queue.set_policy(policy)
+        if policy != queue.policy or not config.size:
+            if policy != queue.policy:
+                _change_policy(state, queue, policy)
             subscriptions.track(state, queue, command.caller, grace_ms=grace_ms)
             dead_letters.watch(state, queue)
+        state.waits.wake(queue.number)
         dead_letters.room_made(state, queue)
         return Done()
 
     return change
+
+
+def _change_policy(state: State, queue: Queue, policy: QueuePolicy) -> None:
+    if state.version >= 4 and policy.keeps_routing_keys and not queue.policy.keeps_routing_keys:
+        queue.keys_kept_from = state.first_free_key
+    queue.declared_policy = queue.declared_policy or queue.policy
+    queue.set_policy(policy)
 
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
@@ -191,11 +200,8 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
 
     def change() -> AnyReply:
         removed = queue.total - stay
-        if command.include_leased:
-            for span in list(queue.leased):  # a copy, because spans leave meanwhile
-                queue.end_lease(span)
-        queue.remove_unleased()
-        removal.count_removed(state, queue, removal.PURGED, removed)
+        removal.remove(state, queue, "all" if command.include_leased else "unleased", removal.PURGED)
+        dead_letters.watch(state, queue)
         dead_letters.room_made(state, queue)
         return Moved(removed)
 

@@ -1,13 +1,40 @@
-"""Deletes queues, on request or because they are temporary (Q-4, Q-5). These are parts of an effect."""
+"""Deletes queues, on request or because they are temporary (Q-4, Q-5, F-10, F-11). These are parts of an effect."""
 
+from typing import Final
+
+from sybline import limits
+from sybline.state_machine.queues import dead_letters, removal, ttl
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.wait_lists import ROUTES
 from sybline.state_machine.state import State
 
+RETIRED_PER_ENTRY_MAX: Final = 200  # Each takes up to 100 us.
 
-def delete_with_empty_dead_letters(state: State, queue: Queue) -> None:
+
+def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> bool:
+    """Delete a temporary queue, or return False if a later log entry has to try again.
+
+    From version 4 on, its dead letters that can move go first, so that no backlog of the cluster loses them.
+    """
+    if state.version >= 4:
+        if state.retired_queues >= RETIRED_PER_ENTRY_MAX:
+            return False
+        state.retired_queues += 1
+        if queue.has_dead_letter_target:
+            ttl.expire_in(state, queue)
+            dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
+            dead_letters.watch(state, queue)
+            has_work = queue.parked.messages or queue.surplus is not None or ttl.has_expired(state, queue)
+            if has_work and not state.waits.is_stuck(queue.number):
+                return False
+    delete_with_empty_dead_letters(state, queue, reason)
+    return True
+
+
+def delete_with_empty_dead_letters(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
     """Remove a queue. Its dead-letter queue stays if it has messages."""
     letters = queue.dead_letters
-    delete(state, queue)
+    delete(state, queue, reason)
     if letters is not None:
         letters.changes()
         letters.owner = None
@@ -15,16 +42,22 @@ def delete_with_empty_dead_letters(state: State, queue: Queue) -> None:
             delete(state, letters)
 
 
-def delete(state: State, queue: Queue) -> None:
+def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
     """Remove a queue with its bindings, consumers and messages."""
     state.routing.unbind_all(queue)
     state.exchanges.unbind_queue(queue)
     for consumer in list(queue.holdings):
         state.drop_holding(queue, consumer)
     for consumer in () if queue.subscribers is None else queue.subscribers.by_consumer:
-        del state.subscribed[consumer]
+        state.drop_subscription(consumer)
     if queue.subscribers is not None and (connection := queue.subscribers.connection):
         del state.connection_queues[connection][queue.number]
         if not state.connection_queues[connection]:
             del state.connection_queues[connection]
+    state.deleted_messages += queue.total
+    if state.version >= 4 or queue not in state.overflowed:  # Earlier versions still move what it has just dropped.
+        state.overflowed.pop(queue, None)
+        # This also frees the memory at once. The lists refer to their queue, so they would wait for the collector.
+        removal.remove(state, queue, "all", reason)
     state.remove_queue(queue)
+    state.waits.wake(ROUTES)

@@ -18,6 +18,7 @@ from sybline.state_machine.state import State
 from sybline.state_machine.topology_access import authorise_binding, authorise_target
 
 _ALREADY = Done(changed=False)
+_COUNT_BEFORE_V4 = 1_000  # EXCHANGES_MAX and BINDINGS_PER_KEY_MAX in state version 3.
 
 
 def _done_after(mutation: Callable[[], None]) -> Decision:
@@ -26,6 +27,10 @@ def _done_after(mutation: Callable[[], None]) -> Decision:
         return Done()
 
     return change
+
+
+def _count_max(state: State, most: int) -> int:
+    return most if state.version >= 4 else min(most, _COUNT_BEFORE_V4)
 
 
 # --- exchanges ---
@@ -47,8 +52,8 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
     if existing is not None and command.is_internal and not existing.traits.is_internal:
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("internal", "false", "true"))
     if existing is None or command.name not in state.exchanges.named:
-        if len(state.exchanges.named) >= limits.EXCHANGES_MAX:
-            return Rejected(Reason.LIMIT, "exchanges", (limits.EXCHANGES_MAX,))
+        if len(state.exchanges.named) >= (most := _count_max(state, limits.EXCHANGES_MAX)):
+            return Rejected(Reason.LIMIT, "exchanges", (most,))
         traits = ExchangeTraits(command.auto_delete, command.is_internal, command.declaration)
         exchange = Exchange(command.name, command.kind, command.alternate, traits)
         return _done_after(partial(state.exchanges.add, exchange))
@@ -127,13 +132,13 @@ def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejecte
             return Rejected(Reason.INVALID_PATTERN, routing_key, exceeded)
         if not others and len(exchange.patterns) >= limits.TOPIC_PATTERNS_MAX:
             return Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (limits.TOPIC_PATTERNS_MAX,))
-        if not others and state.exchanges.count_patterns() >= limits.ALL_TOPIC_PATTERNS_MAX:
+        if not others and state.exchanges.patterns >= limits.ALL_TOPIC_PATTERNS_MAX:
             return Rejected(Reason.LIMIT, "wildcard patterns", (limits.ALL_TOPIC_PATTERNS_MAX,))
     if (rejected := _check_total(state)) is not None:
         return rejected
-    if len(others) >= limits.QUEUES_PER_KEY_MAX:
+    if len(others) >= (most := _count_max(state, limits.BINDINGS_PER_KEY_MAX)):
         what = "bindings of a fanout exchange" if exchange.kind == "fanout" else "bindings of a routing key"
-        return Rejected(Reason.LIMIT, what, (limits.QUEUES_PER_KEY_MAX,))
+        return Rejected(Reason.LIMIT, what, (most,))
     return None
 
 

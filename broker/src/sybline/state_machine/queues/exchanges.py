@@ -125,7 +125,7 @@ def _decode_bindings(page: bytes) -> Iterator[tuple[Binding, Variants]]:
 class Exchanges:
     """All named exchanges and their bindings."""
 
-    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named", "variants")
+    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named", "patterns", "variants")
 
     def __init__(self, queues: Mapping[str, Queue]) -> None:
         """`queues` is the state's table of queues, which this only reads."""
@@ -134,6 +134,7 @@ class Exchanges:
         self.bindings: Table[Binding, Variants] = Table(_ROWS_PER_PAGE, _encode_bindings)
         self.variants = 0  # Of all bindings.
         self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
+        self.patterns = 0  # The sum of the distinct wildcard patterns of each exchange.
         self._cache: dict[tuple[str, str], _Route] = {}
         self._cache_cost = 0
 
@@ -197,10 +198,6 @@ class Exchanges:
         known = self.bindings.get(binding) or ()
         return arguments in known or (not arguments and None in known)
 
-    def count_patterns(self) -> int:
-        """Return the sum of the distinct wildcard patterns of each exchange."""
-        return sum(len(exchange.patterns) for exchange in self.named.values())
-
     # --- mutations ---
     def add(self, exchange: Exchange) -> None:
         """Store an exchange whose name is free."""
@@ -244,6 +241,7 @@ class Exchanges:
         key = exchange.index_key(binding.routing_key)
         if key not in exchange.keys and exchange.is_pattern(key):
             exchange.patterns.add(key)
+            self.patterns += 1
         exchange.keys.setdefault(key, {})[binding] = None
         exchange.bindings += 1
         self.variants += len(self.bindings[binding])
@@ -268,6 +266,7 @@ class Exchanges:
             del exchange.keys[key]
             if exchange.is_pattern(key):
                 exchange.patterns.remove(key)
+                self.patterns -= 1
         destination = binding.destination, binding.to_exchange
         del self._incoming[destination][binding]
         if not self._incoming[destination]:
@@ -316,6 +315,7 @@ class Exchanges:
             assert exchange.bindings == sum(map(len, exchange.keys.values()))
             assert len(exchange.patterns) == sum(map(exchange.is_pattern, exchange.keys)) <= limits.TOPIC_PATTERNS_MAX
         assert len(self.bindings) == sum(exchange.bindings for exchange in self.named.values())
+        assert self.patterns == sum(len(exchange.patterns) for exchange in self.named.values())
         assert len(self.bindings) == sum(map(len, self._incoming.values()))
         assert self.variants == sum(map(len, self.bindings.values()))
         for (name, routing_key), route in self._cache.items():

@@ -156,7 +156,7 @@ def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) ->
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
     # Whether delivery takes the returned messages and then the head of `fresh`, with no need to merge lists.
-    is_simple = queue.marked is None or (len(queue.levels) == 1 and not queue.returned.messages)
+    is_simple = queue.marked is None or not (queue.max_priority or queue.returned.messages)
     if not is_simple:
         _plan_ready(plan, queue, queue.ready_in_order(), capacity, consumer, now_ms)
         return plan
@@ -301,8 +301,10 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
         for span, messages in plan.fresh:
             span.count = messages
             spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
-    if queue.excludes_leased and queue.owner is not None:
-        dead_letters.watch(state, queue.owner)  # The leases have made room for parked dead letters (D-4).
+    if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
+        state.waits.wake(queue.number)
+        if queue.owner is not None and state.version < 4:
+            dead_letters.watch(state, queue.owner)
     return CheckedOut(tuple(_deliveries(queue, spans)))
 
 
@@ -413,8 +415,12 @@ def _expire_holding(state: State, queue: Queue, consumer: bytes, now_ms: int, bu
     holding = queue.holdings[consumer]
     due = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items() if deadline_ms <= now_ms]
     used, is_done = _fail_unacked(state, queue, holding, due, budget, former=consumer)
-    if is_done:  # otherwise the holding stays due, and the next tick goes on
+    if is_done:
         _reschedule(state, queue, consumer, holding)
+    elif state.version >= 4 and holding.due_ms < now_ms:  # It stays due, but behind the others that are due now.
+        queue.changes()
+        holding.due_ms = now_ms
+        state.dues.add(now_ms, queue, consumer)
     return used
 
 

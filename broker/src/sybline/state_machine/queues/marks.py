@@ -29,7 +29,7 @@ UNMARKED: Final = MessageMarks()
 class MarkTables:
     """The marks of one queue, and its two lists that hold only marked messages."""
 
-    __slots__ = ("blocked", "expiries", "groups", "marks", "overdue", "schedule")
+    __slots__ = ("blocked", "blocked_by_priority", "expiries", "groups", "marks", "overdue", "schedule")
 
     def __init__(self, owner: Paged) -> None:
         """`owner` is the part whose page references the pages of the tables."""
@@ -38,6 +38,7 @@ class MarkTables:
         self.overdue = RangeSet(owner)  # Messages whose TTL ended while they were leased (F-4).
         self.schedule = Timetable(owner, NUMBERS + NUMBERS)  # Delayed publishes: due time, size, second of entry.
         self.blocked = RangeSet(owner)  # Messages behind the first one of their group.
+        self.blocked_by_priority: dict[int, RangeSet] = {}  # The same, derived, in a queue with priorities (F-7).
         self.groups = Groups()
 
     def marks_of(self, key: int) -> MessageMarks:

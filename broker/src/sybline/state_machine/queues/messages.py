@@ -6,6 +6,7 @@ requeued, and the first one of each group.
 """
 
 from array import array
+from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge
 from operator import attrgetter
@@ -18,7 +19,7 @@ from sybline.state_machine.queues.holding import Holding
 from sybline.state_machine.queues.key_table import END
 from sybline.state_machine.queues.marks import UNMARKED, MarkTables, MessageMarks
 from sybline.state_machine.queues.moves import MoveRecords
-from sybline.state_machine.queues.parking import Parking
+from sybline.state_machine.queues.parking import Parked, Parking
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.runs import Runs
 from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
@@ -39,6 +40,9 @@ class Level(NamedTuple):
         return merge(self.returned, fresh, key=_key) if self.returned.messages else fresh
 
 
+_UNUSED_LEVEL: Final = Level(Runs(Paged()), RangeSet(Paged()))
+
+
 class QueueMessages(Paged):
     """The lists of a queue. `Queue` adds its settings and counters."""
 
@@ -54,10 +58,13 @@ class QueueMessages(Paged):
         "leased",
         "levels",
         "marked",
+        "max_priority",
         "moves",
         "orders_groups",
         "own_sizes",
         "parked",
+        "parked_bytes",
+        "priorities",
         "range_sets",
         "returned",
     )
@@ -65,11 +72,14 @@ class QueueMessages(Paged):
     def __init__(self, max_priority: int, *, orders_groups: bool) -> None:
         super().__init__()
         self.orders_groups = orders_groups  # A dead-letter queue only keeps the groups, for a redrive.
-        self.levels = tuple(Level(Runs(self), RangeSet(self)) for _ in range(max_priority + 1))  # The lowest is first.
+        self.max_priority = max_priority
+        self.levels: tuple[Level, ...] = (Level(Runs(self), RangeSet(self)),)  # Those used so far, the lowest first.
+        self.priorities: tuple[int, ...] = (0,)  # That of each level.
         self.fresh, self.returned = self.levels[0]
         self.leased = RangeSet(self)
         self.delayed = DelayedRanges(self)
         self.parked = Parking(self)
+        self.parked_bytes = 0  # It is derived, and not checkpointed.
         self.marked: MarkTables | None = None
         self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
@@ -81,7 +91,7 @@ class QueueMessages(Paged):
         self.last_key = -1  # largest key ever given
         # Every message is in one of these, in `fresh` of a level, or in the schedule. Compaction deletes the body
         # of a message in any other list, unless `live_bodies.py` learns of it.
-        self.range_sets = (*(level.returned for level in self.levels), self.leased, self.delayed, self.parked.spans)
+        self.range_sets: tuple[RangeSet, ...] = (self.returned, self.leased, self.delayed, self.parked.spans)
 
     def mark_tables(self) -> MarkTables:
         """Return the tables for marked messages, which are created at their first use."""
@@ -157,10 +167,28 @@ class QueueMessages(Paged):
         """Return the marks of a message."""
         return UNMARKED if self.marked is None else self.marked.marks_of(key)
 
+    def priority_of(self, key: int) -> int:
+        """Return the priority of a message in this queue. All messages of a range have the same."""
+        return self.max_priority and min(self.marks_of(key).priority, self.max_priority)
+
     def level_of(self, key: int) -> Level:
-        """Return the level of a message. All messages of a range have the same."""
-        levels = self.levels
-        return levels[0] if len(levels) == 1 else levels[min(self.marks_of(key).priority, len(levels) - 1)]
+        """Return the level of a message."""
+        return self.level(self.priority_of(key)) if self.max_priority else self.levels[0]
+
+    def level(self, priority: int) -> Level:
+        """Return a level, which is created at its first use."""
+        at = bisect_left(self.priorities, priority)
+        if at == len(self.priorities) or self.priorities[at] != priority:
+            level = Level(Runs(self), RangeSet(self))
+            self.priorities = (*self.priorities[:at], priority, *self.priorities[at:])
+            self.levels = (*self.levels[:at], level, *self.levels[at:])
+            self.range_sets += (level.returned,)
+        return self.levels[at]
+
+    def higher_levels(self) -> Iterator[Level]:
+        """Yield every level above 0, used or not, as a checkpoint has them. Do not modify them."""
+        used = dict(zip(self.priorities, self.levels, strict=True))
+        return (used.get(priority, _UNUSED_LEVEL) for priority in range(1, self.max_priority + 1))
 
     def ready_in_order(self) -> Iterator[MessageRange]:
         """Yield the ready messages in delivery order (F-6). Do not modify the lists meanwhile."""
@@ -193,7 +221,8 @@ class QueueMessages(Paged):
 
     def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
         """Append messages to their level, or behind the earlier messages of their group."""
-        level = self.levels[min(marks.priority, len(self.levels) - 1)]
+        priority = min(marks.priority, self.max_priority)
+        level = self.level(priority) if priority else self.levels[0]
         if not (marks.group and self.orders_groups):
             level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
             return
@@ -202,7 +231,41 @@ class QueueMessages(Paged):
         if firsts:
             level.returned.add(MessageRange(span.key, 1, span.size_bytes, span.entered_s))
         if span.count > firsts:
-            tables.blocked.add(MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s))
+            rest = MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s)
+            tables.blocked.add(rest)
+            self._index_blocked(tables, rest)
+
+    # --- blocked ---
+    def _index_blocked(self, tables: MarkTables, span: MessageRange) -> None:
+        if self.max_priority:
+            priority = self.priority_of(span.key)
+            self.level(priority)
+            if priority not in tables.blocked_by_priority:
+                tables.blocked_by_priority[priority] = RangeSet(Paged())
+            tables.blocked_by_priority[priority].add(span)
+
+    def _unblock(self, tables: MarkTables, span: MessageRange) -> None:
+        tables.blocked.remove(span)
+        if self.max_priority:
+            tables.blocked_by_priority[self.priority_of(span.key)].remove(span)
+
+    def blocked_at(self, priority: int) -> RangeSet | None:
+        """Return the blocked messages of a priority, or None if it never had any."""
+        if self.marked is None:
+            return None
+        return self.marked.blocked_by_priority.get(priority) if self.max_priority else self.marked.blocked
+
+    # --- parked ---
+    def park(self, span: MessageRange, reason: str) -> None:
+        """Park messages that were taken out of their state, and remove them from their groups."""
+        self.parked.add(Parked(span, reason))
+        self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
+        self.leave_groups(span.key, span.count)
+
+    def take_parked(self, messages: int) -> None:
+        """Take the first parked messages, which are of one range, out of their state."""
+        span = self.parked.take(messages)
+        self.parked_bytes -= self.body_bytes(span.key, messages, span.size_bytes)
 
     # --- leased ---
     def exclude_leased(self, *, excludes: bool) -> None:
@@ -254,17 +317,19 @@ class QueueMessages(Paged):
     def take(self, span: MessageRange) -> None:
         """Remove messages of one range that is neither leased nor parked. The caller gives them another state."""
         level, tables = self.level_of(span.key), self.marked
-        for spans in (level.returned, self.delayed, *(() if tables is None else (tables.blocked,))):
+        for spans in (level.returned, self.delayed):
             if spans.messages and spans.at(span.key) is not None:
                 spans.remove(span)
                 return
-        if tables is not None and tables.schedule.at(span.key) is not None:
+        if tables is not None and tables.blocked.messages and tables.blocked.at(span.key) is not None:
+            self._unblock(tables, span)
+        elif tables is not None and tables.schedule.messages and tables.schedule.at(span.key) is not None:
             tables.schedule.remove(span.key, span.end)
         else:
             level.fresh.remove(span.key, span.count)
 
     def leave(self, key: int, messages: int, size_bytes: int) -> None:
-        """Remove messages that were taken out of their state."""
+        """Remove messages that were taken out of their state. Rules call `removal.remove`, which counts them."""
         self.changes()
         self.bytes -= self.body_bytes(key, messages, size_bytes)
         if size_bytes >= OWN_SIZES:
@@ -282,27 +347,36 @@ class QueueMessages(Paged):
         for group, start, count in tables.grouped(key, key + messages):
             first = tables.groups.leave(group, start, count)
             if first is not None and (span := tables.blocked.part(first, first + 1)[1]) is not None:
-                tables.blocked.remove(span)
+                self._unblock(tables, span)
                 self.level_of(first).returned.add(span)
 
-    def remove_unleased(self) -> None:
-        """Remove all messages that are not leased."""
+    def clear(self, *, keeps_leased: bool) -> int:
+        """Remove all messages, or all that are not leased, and return how many."""
+        before = self.total
+        if not keeps_leased:
+            self.leased.clear()
+            self.holdings = {consumer: Holding(holding.due_ms) for consumer, holding in self.holdings.items()}
+            self.excluded = self.excluded_bytes = 0
         for fresh, returned in self.levels:
             fresh.clear()
             returned.clear()
         self.delayed.clear()
         self.parked.clear()
+        self.parked_bytes = 0
         if self.marked is not None:
             self.marked.keep_only(self.leased)
             self.rebuild_groups()
         self.own_sizes.keep_only(self.with_own_sizes())
         self.bytes = sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased)
         self.moves.keep_only((span.key, span.count) for span in self.leased)
+        return before - self.total
 
     def rebuild_groups(self) -> None:
         """Compute the groups. Scheduled messages have not joined theirs yet, and parked ones have left."""
         tables = self.mark_tables()
-        tables.groups = Groups()
+        tables.groups, tables.blocked_by_priority = Groups(), {}
+        for span in tables.blocked if self.max_priority else ():
+            self._index_blocked(tables, span)
         if self.orders_groups and tables.marks.messages:
             lists = (spans for spans in self.range_sets if spans is not self.parked.spans)
             for span in merge(*lists, key=_key):

@@ -64,13 +64,14 @@ class Parking:
         self.spans.add(parked.span)
         self._order.put(parked.span.end, parked.reason)
 
-    def take(self, messages: int) -> None:
-        """Remove the first `messages` of the first range."""
+    def take(self, messages: int) -> MessageRange:
+        """Remove and return the first `messages` of the first range."""
         span = self.first().span
         if messages == span.count:
             self._order.remove(span.end)
         span.count = messages
         self.spans.remove(span)
+        return span
 
     def clear(self) -> None:
         """Remove everything."""

@@ -60,6 +60,14 @@ def count(counters: dict[str, int], reason: str, messages: int) -> None:
     counters[reason] = counters.get(reason, 0) + messages
 
 
+class Surplus(Stored, frozen=True):
+    """What a full queue has yet to drop, because a log entry had used its budget (F-7)."""
+
+    since_ms: int
+    messages: int
+    body_bytes: int
+
+
 class QueuePage(Stored, frozen=True):
     """A queue without its messages, which it references by columns of page numbers."""
 
@@ -88,9 +96,13 @@ class QueuePage(Stored, frozen=True):
     marked: tuple[_PageNumbers, ...] = ()
     subscribers: SubscribersPage | None = None
     declaration: bytes = b""
+    keys_kept_from: int = 0
+    found_keys: tuple[tuple[int, str], ...] = ()
+    surplus: Surplus | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
+        **dict.fromkeys(("keys_kept_from", "found_keys", "surplus"), 4),
     }
 
 
@@ -113,8 +125,10 @@ class Queue(QueueMessages):
         "declaration",
         "declared",
         "declared_policy",
+        "found_keys",
         "is_plain",
         "keys",
+        "keys_kept_from",
         "last_rejected_ms",
         "name",
         "number",
@@ -122,6 +136,7 @@ class Queue(QueueMessages):
         "policy",
         "producers",
         "subscribers",
+        "surplus",
     )
 
     def __init__(
@@ -142,6 +157,9 @@ class Queue(QueueMessages):
         self.set_policy(policy)
         self.declared_policy: QueuePolicy | None = None  # The first policy, if it was changed since.
         self.subscribers: Subscribers | None = None  # They exist once its policy has tracked consumers.
+        self.keys_kept_from = 0  # Messages at earlier positions came while it kept no routing keys (D-8).
+        self.found_keys: dict[int, str] = {}  # Those of the next such dead letters, from the log, by order key.
+        self.surplus: Surplus | None = None
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
         # The consumers and the time of each member process's last `AnnounceConsumers`. It is not checkpointed either.
@@ -170,6 +188,11 @@ class Queue(QueueMessages):
     @property
     def has_dead_letter_target(self) -> bool:
         return self.dead_letters is not None or self.policy.routes_dead_letters
+
+    @property
+    def tracks_consumers(self) -> bool:
+        """Return whether consumers must subscribe in the log. Other queues know only the consumers with leases."""
+        return self.policy.single_active_consumer or self.policy.is_temporary or not self.config.size
 
     # --- room ---
     def room(self, size_bytes: int) -> int:
@@ -211,6 +234,9 @@ class Queue(QueueMessages):
     def subscribers_due_ms(self) -> int | None:
         return None if self.subscribers is None else self.subscribers.next_due_ms()
 
+    def surplus_due_ms(self) -> int | None:
+        return None if self.surplus is None else self.surplus.since_ms
+
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
         """Include the queue with all its messages and return the number of its page."""
@@ -242,10 +268,15 @@ class Queue(QueueMessages):
             own_sizes=self.own_sizes.capture(capture),
             policy=self.policy,
             declared_policy=self.declared_policy,
-            levels=tuple((fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.levels[1:]),
+            levels=tuple(
+                (fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.higher_levels()
+            ),
             marked=() if self.marked is None else self.marked.capture(capture),
             subscribers=None if self.subscribers is None else self.subscribers.to_page(),
             declaration=self.declaration,
+            keys_kept_from=self.keys_kept_from,
+            found_keys=tuple(self.found_keys.items()),
+            surplus=self.surplus,
         )
         self._pages = capture.pages()[below:]
         return _encoder.encode(trimmed(page))
@@ -265,10 +296,10 @@ class Queue(QueueMessages):
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
             *(() if self.is_plain and self.declared_policy is None else (self.policy, self.declared_policy)),
-            *((fresh.dump(), list(returned)) for fresh, returned in self.levels[1:]),
+            *((fresh.dump(), list(returned)) for fresh, returned in self.higher_levels()),
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
-            *filter(None, (self.declaration,)),
+            *filter(None, (self.declaration, self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
         )
 
     @classmethod
@@ -277,14 +308,16 @@ class Queue(QueueMessages):
         saved = _page_decoder.decode(page)
         queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of, saved.policy)
         queue.declared, queue.declared_policy = saved.declared, saved.declared_policy
-        queue.declaration = saved.declaration
+        queue.declaration, queue.surplus = saved.declaration, saved.surplus
+        queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
         queue.consumers = None if saved.consumers is None else frozenset(saved.consumers)
         levels = ((saved.fresh, saved.returned), *saved.levels)
-        for level, (fresh, returned) in zip(queue.levels, levels, strict=True):
-            level.fresh.load_pages(fresh, reader)
-            level.returned.load_pages(returned, reader)
+        for priority, (fresh, returned) in enumerate(levels):
+            if fresh.pages or returned:
+                queue.level(priority).fresh.load_pages(fresh, reader)
+                queue.level(priority).returned.load_pages(returned, reader)
         queue.leased.load_pages(saved.leased, reader)
         queue.delayed.load_pages(saved.delayed, reader)
         queue.parked.load_pages(saved.parked, reader)
@@ -299,6 +332,7 @@ class Queue(QueueMessages):
         for span in queue.leased:
             queue.holdings[span.holder].add(span)
         queue.exclude_leased(excludes=saved.policy.limits_exclude_unacked)
+        queue.parked_bytes = sum(queue.body_bytes(each.key, each.count, each.size_bytes) for each in queue.parked.spans)
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters

@@ -8,7 +8,7 @@ from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Redrive
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import peeking
+from sybline.state_machine.queues import peeking, removal
 from sybline.state_machine.queues.dead_letters import move_in, room_made
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
@@ -94,8 +94,7 @@ def _transfer(state: State, source: Queue, target: Queue, span: MessageRange) ->
     if moved:
         span.count = moved
         source.take(span)
-        source.leave(span.key, moved, span.size_bytes)
-        source.counters.redriven += moved
+        removal.remove(state, source, span, removal.REDRIVEN)
     return moved
 
 

@@ -3,6 +3,7 @@
 These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of their lists.
 """
 
+from functools import partial
 from typing import Final
 
 from msgspec import structs
@@ -104,6 +105,7 @@ def _part(span: MessageRange, key: int, end: int) -> MessageRange:
 def _put_back(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> None:
     if not delay_ms:
         queue.level_of(span.key).returned.add(span)
+        state.waits.wake(queue.number)  # It may drop them to take a dead letter.
         return
     span.deadline_ms = state.timer_ms + delay_ms
     queue.delayed.add(span)
@@ -111,13 +113,21 @@ def _put_back(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> 
 
 
 def end_delays(state: State, budget: int) -> int:
-    """Make up to `budget` delayed ranges ready, by (due time, queue, key), and return how many."""
+    """Make up to `budget` delayed ranges ready, and return how many. Queues take turns; before version 4, by time."""
     used, budget = 0, budget if state.version < 3 else min(budget, DELAYS_PER_TICK_MAX)
+    if state.version >= 4:
+        return state.timers.delays.take_turns(state.timer_ms, budget, partial(_end_delays, state))
     while used < budget and (queue := state.timers.delays.first_due(state.timer_ms)) is not None:
+        used += _end_delays(state, queue, 1)
+    return used
+
+
+def _end_delays(state: State, queue: Queue, budget: int) -> int:
+    for used in range(budget):
         span = queue.delayed.earliest()
-        assert span is not None
+        if span is None or span.deadline_ms > state.timer_ms:
+            return used
         queue.delayed.remove(span)
         span.deadline_ms = 0
-        queue.level_of(span.key).returned.add(span)
-        used += 1
-    return used
+        _put_back(state, queue, span, 0)
+    return budget

@@ -5,6 +5,7 @@ These functions are parts of an effect and cannot fail. Their callers have check
 
 from array import array
 from collections.abc import Sequence
+from functools import partial
 from itertools import groupby
 from operator import itemgetter, mul
 from typing import Final
@@ -37,14 +38,13 @@ def store(
     """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled."""
     span.entered_s = _entered_s(state)
     policy = queue.policy
-    keeps_key = policy.dead_letter_exchange and not policy.dead_letter_routing_key
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
     keeps_priority = policy.max_priority or policy.routes_dead_letters or queue.dead_letter_of
     kept = MessageMarks(
         marks.ttl_ms if due_ms else 0,
         marks.priority if keeps_priority else 0,
         marks.group,
-        marks.routing_key if keeps_key and marks.routing_key != queue.name else None,
+        marks.routing_key if policy.keeps_routing_keys and marks.routing_key != queue.name else None,
     )
     if kept != UNMARKED:
         queue.mark_tables().marks.append(span.key, span.count, *kept)
@@ -77,20 +77,28 @@ def _entered_s(state: State) -> int:
 def release_due(state: State) -> None:
     """Move scheduled messages that are due to the tails of their queues, by (due time, position) (F-2).
 
-    The queue that has waited longest comes first, so one with a backlog delays the others by only a tick.
+    Queues take turns. Before version 4, the one whose message has waited longest comes first.
     """
-    left, now_ms = RELEASED_PER_TICK_MAX, state.timer_ms
-    while left > 0 and (queue := state.timers.schedules.first_due(now_ms)) is not None:
-        tables = queue.mark_tables()
-        has_marks = bool(tables.marks.messages or queue.policy.message_ttl_ms)
-        cost = _MARKED_COST if has_marks else 1
-        rows = tables.schedule.take_due(now_ms, max(1, left // cost))
-        positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
-        key = queue.next_key(state.first_free_key, len(positions))
-        assert key is not None, "a tick moves far fewer messages than an entry has keys"
-        _append_due(state, queue, key, rows, has_marks=has_marks)
-        queue.moves.extend(key, positions)
-        left -= _MARKED_COST + cost * len(positions)
+    left, timers = RELEASED_PER_TICK_MAX, state.timers.schedules
+    if state.version >= 4:
+        timers.take_turns(state.timer_ms, left, partial(_release, state))
+        return
+    while left > 0 and (queue := timers.first_due(state.timer_ms)) is not None:
+        left -= _release(state, queue, left)
+
+
+def _release(state: State, queue: Queue, budget: int) -> int:
+    tables = queue.mark_tables()
+    has_marks = bool(tables.marks.messages or queue.policy.message_ttl_ms)
+    cost = _MARKED_COST if has_marks else 1
+    rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
+    positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
+    key = queue.next_key(state.first_free_key, len(positions))
+    assert key is not None, "a tick moves far fewer messages than an entry has keys"
+    _append_due(state, queue, key, rows, has_marks=has_marks)
+    queue.moves.extend(key, positions)
+    state.waits.wake(queue.number)  # It may drop them to take a dead letter.
+    return _MARKED_COST + cost * len(positions)
 
 
 def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:

@@ -13,7 +13,7 @@ from sybline.state_machine.access import authorise, forbidden, may_consume
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, RenewSubscriptions, Subscribe, Unsubscribe
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import deletion
+from sybline.state_machine.queues import deletion, removal
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES, Subscriber, Subscribers
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
@@ -50,8 +50,8 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
         queue.subscribers = subscribers
         former = subscribers.put(subscription)
         if former is not None:
-            del state.subscribed[former.consumer]
-        state.subscribed[command.consumer] = queue
+            state.drop_subscription(former.consumer)
+        state.add_subscription(command.consumer, queue)
         renew_process(state, command.consumer[-PROCESS_BYTES:])
         return Done()
 
@@ -121,14 +121,21 @@ def _subscribers(queue: Queue) -> Subscribers:
 
 
 def _end(state: State, consumer: bytes) -> None:
-    queue = state.subscribed.pop(consumer)
+    queue = state.drop_subscription(consumer)
     queue.changes()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
     if not subscribers.line and (queue.policy.auto_delete or _has_one_subscription(queue)):
-        deletion.delete_with_empty_dead_letters(state, queue)
+        _retire(state, queue, removal.QUEUE_DELETED)
     elif not subscribers.line:
         note_use(state, queue)
+
+
+def _retire(state: State, queue: Queue, reason: str) -> None:
+    if not deletion.retire(state, queue, reason):
+        queue.changes()
+        _subscribers(queue).idle_until_ms = state.now_ms + 1
+        state.timers.subscribers.arm(queue)
 
 
 # --- who may lease ---
@@ -158,7 +165,7 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
 # --- unused queues ---
 def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
     """Begin to track the consumers of a queue if its policy says so, and restart its idle time."""
-    if queue.subscribers is None and queue.policy.tracks_consumers:
+    if queue.subscribers is None and queue.tracks_consumers:
         queue.changes()
         queue.subscribers = Subscribers(caller.user)
         session = state.sessions.get(caller.consumer)
@@ -203,7 +210,7 @@ def expire(state: State) -> None:
     """End the subscriptions that were neither renewed nor taken over, and delete unused queues."""
     left, now_ms = ENDED_PER_TICK_MAX, state.now_ms
     for process in lapsed_processes(state):
-        consumers = sorted(consumer for consumer in state.subscribed if consumer.endswith(process))
+        consumers = sorted(state.subscribed_at.get(process, ()))
         if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
         left = _end_some(state, consumers, left)
@@ -212,10 +219,23 @@ def expire(state: State) -> None:
             left = _end_some(state, _subscribers(queue).ended(now_ms), left)
             continue
         left -= 1
-        if queue.leased.messages:  # A consumer that fetches is still at work.
+        if _is_in_use(state, queue):
             note_use(state, queue)
         else:
-            deletion.delete_with_empty_dead_letters(state, queue)
+            _retire(state, queue, removal.QUEUE_EXPIRED if queue.policy.expires_ms else removal.QUEUE_DELETED)
+
+
+def _is_in_use(state: State, queue: Queue) -> bool:
+    """Return whether a queue whose idle time has passed is still at work, so that the time starts again (F-10)."""
+    if state.version < 4:
+        return queue.leased.messages > 0
+    if not queue.policy.expires_ms:
+        return False
+    if queue.leased.messages:  # A consumer that fetches holds them.
+        return True
+    dues_ms = (queue.expiry_due_ms(), queue.schedule_due_ms())
+    is_behind = any(due_ms is not None and due_ms <= state.timer_ms for due_ms in dues_ms)
+    return queue.has_dead_letter_target and (is_behind or queue.parked.messages > 0)
 
 
 def _end_some(state: State, consumers: list[bytes], budget: int) -> int:

@@ -1,4 +1,4 @@
-"""Finds the queue that has work of one kind first. It is derived from the queues, so it is not in a checkpoint."""
+"""Finds the queues that have work of one kind, and lets them take turns. A checkpoint has only the turns."""
 
 from collections.abc import Callable, Mapping
 from heapq import heapify, heappop, heappush
@@ -12,7 +12,7 @@ _STALE_ENTRIES: Final = 1024
 class Timers:
     """A heap of queues. An entry may be earlier than its queue's work, so only new work needs `arm`."""
 
-    __slots__ = ("_armed", "_due_of", "_heap", "_numbers")
+    __slots__ = ("_armed", "_due_of", "_heap", "_numbers", "served")
 
     def __init__(self, numbers: Mapping[int, Queue], due_of: Callable[[Queue], int | None]) -> None:
         """`numbers` has the existing queues. `due_of` returns when a queue has work, or None if it has none."""
@@ -20,10 +20,15 @@ class Timers:
         self._due_of = due_of
         self._armed: dict[int, int] = {}  # The time of each queue's valid entry.
         self._heap: list[tuple[int, int]] = []
+        self.served: dict[int, int] = {}  # When each queue with a backlog last had a turn. It is due from then on.
+
+    def _turn_of(self, queue: Queue) -> int | None:
+        due_ms = self._due_of(queue)
+        return max(due_ms, self.served.get(queue.number, due_ms)) if self.served and due_ms is not None else due_ms
 
     def arm(self, queue: Queue, due_ms: int | None = None) -> None:
         """Record that a queue has work at this time, or at the time that it reports."""
-        due_ms = self._due_of(queue) if due_ms is None else due_ms
+        due_ms = self._turn_of(queue) if due_ms is None else due_ms
         if due_ms is None or due_ms >= self._armed.get(queue.number, due_ms + 1):
             return
         self._armed[queue.number] = due_ms
@@ -38,7 +43,7 @@ class Timers:
         while self._heap:
             armed_ms, number = self._heap[0]
             is_valid, queue = self._armed.get(number) == armed_ms, self._numbers.get(number)
-            if is_valid and queue is not None and self._due_of(queue) == armed_ms:
+            if is_valid and queue is not None and self._turn_of(queue) == armed_ms:
                 return armed_ms
             heappop(self._heap)
             if is_valid:
@@ -52,9 +57,42 @@ class Timers:
         due_ms = self.next_due_ms()
         return None if due_ms is None or due_ms > now_ms else self._numbers[self._heap[0][1]]
 
+    def take_turns(self, now_ms: int, budget: int, work: Callable[[Queue, int], int]) -> int:
+        """Share a budget between the queues that are due, and return how much of it was used.
+
+        `work` does up to so many units of a queue's work and returns how many it did. A queue that has more work goes
+        behind all that are due now, so its backlog delays another queue by one round at most.
+        """
+        taken: list[Queue] = []
+        while len(taken) < budget and (first := self.first_due(now_ms)) is not None:
+            del self._armed[heappop(self._heap)[1]]
+            taken.append(first)
+        left, due = budget, taken
+        while due and left > 0:
+            share, unfinished = max(1, left // len(due)), []
+            for queue in due:
+                if left <= 0:
+                    break
+                left -= max(1, work(queue, share))
+                if (due_ms := self._due_of(queue)) is not None and due_ms <= now_ms:
+                    self.served[queue.number] = now_ms
+                    unfinished.append(queue)
+                else:
+                    self.served.pop(queue.number, None)
+            due = unfinished
+        for queue in taken:
+            self.arm(queue)
+        return budget - left
+
+    def forget_turns(self) -> None:
+        """Order the queues by their work alone, because the clock has been set."""
+        served, self.served = self.served, {}
+        for number in served:
+            self.arm(self._numbers[number])
+
     def check_invariants(self) -> None:
         """Raise AssertionError if the work of a queue was not armed."""
-        dues = [due_ms for due_ms in map(self._due_of, self._numbers.values()) if due_ms is not None]
+        dues = [due_ms for due_ms in map(self._turn_of, self._numbers.values()) if due_ms is not None]
         assert self.next_due_ms() == min(dues, default=None), "no work is forgotten"
 
 
@@ -64,10 +102,11 @@ class QueueTimers(NamedTuple):
     delays: Timers  # These three are in timer time.
     schedules: Timers
     expiries: Timers
-    subscribers: Timers  # This is in log time.
+    subscribers: Timers  # These two are in log time.
+    surpluses: Timers
 
     @classmethod
     def of(cls, numbers: Mapping[int, Queue]) -> "QueueTimers":
         """Return unarmed timers for the queues in a mapping, which may change."""
         kinds = (Queue.delay_due_ms, Queue.schedule_due_ms, Queue.expiry_due_ms, Queue.subscribers_due_ms)
-        return cls(*(Timers(numbers, due_of) for due_of in kinds))
+        return cls(*(Timers(numbers, due_of) for due_of in (*kinds, Queue.surplus_due_ms)))

@@ -1,5 +1,7 @@
 """Removes messages whose TTL has ended, wherever they are in their queue (F-4). `storing.py` sets the times."""
 
+from functools import partial
+from itertools import islice
 from typing import Final
 
 from sybline.state_machine.queues import dead_letters
@@ -8,7 +10,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange
 from sybline.state_machine.state import State
 
-EXPIRED_PER_ENTRY_MAX: Final = 300  # A unit is a range or a dead letter. Each takes up to 100 us.
+EXPIRED_PER_ENTRY_MAX: Final = 300  # A unit is a range, or a message that costs work of its own: up to 100 us.
 
 
 def has_expired(state: State, queue: Queue) -> bool:
@@ -18,29 +20,35 @@ def has_expired(state: State, queue: Queue) -> bool:
 
 
 def expire_due(state: State) -> None:
-    """Remove expired messages of all queues, by (time, queue, key), as far as the entry's budget goes."""
-    while (
-        state.expired_units < EXPIRED_PER_ENTRY_MAX
-        and (queue := state.timers.expiries.first_due(state.timer_ms)) is not None
-    ):
-        _expire_first(state, queue)
+    """Remove expired messages as far as the entry's budget goes. Queues take turns; before version 4, time decides."""
+    timers = state.timers.expiries
+    if state.version >= 4:
+        timers.take_turns(state.timer_ms, EXPIRED_PER_ENTRY_MAX - state.expired_units, partial(_expire, state))
+        return
+    while (left := EXPIRED_PER_ENTRY_MAX - state.expired_units) > 0 and (queue := timers.first_due(state.timer_ms)):
+        _expire_first(state, queue, left)
 
 
 def expire_in(state: State, queue: Queue) -> None:
     """Like `expire_due`, for one queue."""
-    while state.expired_units < EXPIRED_PER_ENTRY_MAX and has_expired(state, queue):
-        _expire_first(state, queue)
+    _expire(state, queue, EXPIRED_PER_ENTRY_MAX - state.expired_units)
 
 
-def _expire_first(state: State, queue: Queue) -> None:
+def _expire(state: State, queue: Queue, budget: int) -> int:
+    used = 0
+    while used < budget and has_expired(state, queue):
+        used += _expire_first(state, queue, budget - used)
+    return used
+
+
+def _expire_first(state: State, queue: Queue, budget: int) -> int:
     tables = queue.mark_tables()
     row = tables.expiries.first_due(state.timer_ms)
     assert row is not None
-    key, end = row[0], row[0] + row[1]
-    if queue.has_dead_letter_target or len(queue.moves):  # Each message then costs work of its own.
-        end = min(end, key + EXPIRED_PER_ENTRY_MAX - state.expired_units)
-        state.expired_units += end - key - 1
-    state.expired_units += 1
+    key = row[0]
+    messages, units = _cut(state, queue, key, row[1], budget)
+    end = key + messages
+    state.expired_units += units
     tables.expiries.remove(key, end)
     expired = []
     for span in sorted(queue.ranges(key, end), key=lambda span: span.key):
@@ -55,3 +63,19 @@ def _expire_first(state: State, queue: Queue) -> None:
     for span in expired:
         dead_letters.discard(state, queue, span, EXPIRED)
     dead_letters.room_made(state, queue)
+    return units
+
+
+def _cut(state: State, queue: Queue, key: int, messages: int, budget: int) -> tuple[int, int]:
+    """Return how many messages from `key` on expire in one step, and the units of work that this takes.
+
+    From version 4 on, dead letters beyond the entry's moves are parked as a range, so later messages need not wait.
+    """
+    if messages == 1:
+        return 1, 1
+    if state.version < 4:
+        is_costly = queue.has_dead_letter_target or len(queue.moves) > 0
+        return (min(messages, budget),) * 2 if is_costly else (messages, 1)
+    ranges = sum(1 for _ in islice(queue.ranges(key, key + messages), budget + 1))
+    is_costly = ranges > budget or queue.moves.is_moved(key)
+    return (min(messages, budget),) * 2 if is_costly else (messages, ranges)

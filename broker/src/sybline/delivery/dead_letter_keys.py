@@ -1,0 +1,61 @@
+"""Finds the routing keys of dead letters whose queue has not kept them, because it had no dead-letter exchange (D-8).
+
+The state holds no key that it may never need, but the log entry of each message has it. The leader reads it there.
+"""
+
+import asyncio
+from collections.abc import Callable
+from itertools import groupby
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.errors import SyblineError
+from sybline.replication.calls.codec import decode_command
+from sybline.replication.interface import ReplicatedLog
+from sybline.state_machine.batches import messages_of
+from sybline.state_machine.commands import RouteDeadLetters
+from sybline.state_machine.labels import LabelRows
+from sybline.state_machine.machine import StateMachine
+
+log = structlog.get_logger(__name__)
+
+KEYS_PER_COMMAND_MAX: Final = 500
+_IDLE_S: Final = 0.25
+_BUSY_S: Final = 0.02  # A tick has to move the last ones first.
+
+
+async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], StateMachine]) -> None:
+    """Propose the routing keys that parked messages wait for while this member is the leader, forever."""
+    wait_s = _IDLE_S
+    while True:
+        await asyncio.sleep(wait_s)
+        wait_s = min(2 * wait_s, _IDLE_S)
+        if not machine().lacks_routing_keys() or replicated.status().role != "leader":
+            continue
+        queue, wanted = machine().unknown_routing_keys(KEYS_PER_COMMAND_MAX)
+        command = RouteDeadLetters(queue, await _read_keys(replicated, wanted))
+        try:
+            await replicated.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            wait_s = _BUSY_S
+        except SyblineError as error:  # The messages stay parked, so this member or the next leader tries again.
+            log.info("dead_letter_keys_not_stored", why=str(error))
+
+
+async def _read_keys(replicated: ReplicatedLog, wanted: list[tuple[int, int]]) -> tuple[tuple[int, str], ...]:
+    """Return the order key and the routing key for each order key and position, except for messages that have left."""
+    found: list[tuple[int, str]] = []
+    for index, of_entry in groupby(wanted, lambda each: each[1] // limits.BATCH_MESSAGES_MAX):
+        await replicated.read_ahead([index])
+        try:
+            messages = messages_of(decode_command(replicated.payload(index)))
+        except KeyError:  # They were purged meanwhile, and compaction has removed the entry.
+            continue
+        assert messages is not None, "a position names an entry with messages"
+        labels = LabelRows(messages)
+        for key, position in of_entry:
+            if (label := labels.of(position % limits.BATCH_MESSAGES_MAX, size_bytes=1)) is not None:
+                found.append((key, label.routing_key))
+        await asyncio.sleep(0)  # Decoding an entry may take milliseconds.
+    return tuple(found)

@@ -1,0 +1,63 @@
+"""What a member has yet to log or to show in its metrics. It is not in a checkpoint, and no decision depends on it."""
+
+from typing import Final, NamedTuple
+
+from sybline.state_machine.queues.queue import QueueCounters, count
+
+_ROWS_MAX: Final = 1_000  # Between two reports. Further queues are counted together.
+
+
+class Loss(NamedTuple):
+    """Why messages left a queue without an ack."""
+
+    queue: str
+    reason: str
+    moved_to: str = ""  # The dead-letter queue, or "" if the messages were dropped.
+
+
+class Losses:
+    """Counts the messages that left their queues without an ack since the member last logged them."""
+
+    __slots__ = ("_messages",)
+
+    def __init__(self) -> None:
+        self._messages: dict[Loss, int] = {}
+
+    def add(self, loss: Loss, messages: int) -> None:
+        """Count messages."""
+        if loss not in self._messages and len(self._messages) >= _ROWS_MAX:
+            loss = Loss("", loss.reason)
+        self._messages[loss] = self._messages.get(loss, 0) + messages
+
+    def take(self) -> dict[Loss, int]:
+        """Return the counts and reset them."""
+        taken, self._messages = self._messages, {}
+        return taken
+
+
+class DeletedQueues:
+    """The final counters of the queues that were deleted since the last scrape, by queue number.
+
+    Those of queues that no scrape has seen are added up under the number 0, so there are at most QUEUES_MAX + 1.
+    """
+
+    __slots__ = ("_counters", "_first_unseen")
+
+    def __init__(self) -> None:
+        self._counters: dict[int, QueueCounters] = {}
+        self._first_unseen = 0
+
+    def add(self, number: int, counters: QueueCounters) -> None:
+        """Record a queue that is deleted now."""
+        if number < self._first_unseen:
+            self._counters[number] = counters
+        elif counters.removed or counters.dead_lettered:
+            unseen = self._counters.setdefault(0, QueueCounters())
+            for total, own in (unseen.removed, counters.removed), (unseen.dead_lettered, counters.dead_lettered):
+                for reason, messages in own.items():
+                    count(total, reason, messages)
+
+    def take(self, next_number: int) -> dict[int, QueueCounters]:
+        """Return the counters and reset them. The caller sees all queues with a number below `next_number`."""
+        taken, self._counters, self._first_unseen = self._counters, {}, next_number
+        return taken

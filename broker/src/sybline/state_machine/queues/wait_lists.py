@@ -1,0 +1,80 @@
+"""What the queues with parked dead letters wait for, from state version 4 on (D-4).
+
+Each such queue is on the list of every event that could let its first dead letter move. The event wakes the list, and
+ticks then give each queue on it a turn. So a queue that cannot move costs nothing. The order of the lists decides which
+queue gets scarce room, so it is part of a checkpoint.
+"""
+
+from typing import Final, TypeAlias
+
+from msgspec import msgpack
+
+# A list has one of these numbers, or that of a target queue that lacks room.
+TICK: Final = 0  # Only the budget of a log entry holds the dead letters back.
+ROUTES: Final = -1  # A binding, an exchange or a queue is added or removed.
+ROUTING_KEYS: Final = -2  # The leader reads the routing keys from the log (D-8).
+Causes: TypeAlias = tuple[int, ...]
+
+_decoder = msgpack.Decoder(tuple[list[tuple[int, list[int]]], list[tuple[int, int]]])
+
+
+class WaitLists:
+    """Queue numbers by what they wait for."""
+
+    __slots__ = ("_causes", "lists", "woken")
+
+    def __init__(self) -> None:
+        self.lists: dict[int, dict[int, None]] = {}
+        self.woken: dict[int, int] = {}  # How many queues at the front of a list are still owed a turn.
+        self._causes: dict[int, Causes] = {}
+
+    def causes(self, queue: int) -> Causes:
+        """Return the lists that a queue is on."""
+        return self._causes.get(queue, ())
+
+    def is_stuck(self, queue: int) -> bool:
+        """Return whether the dead letters of a queue lack a route or room."""
+        return self._causes.get(queue, ()) not in ((), (TICK,), (ROUTING_KEYS,))
+
+    def put(self, queue: int, causes: Causes) -> None:
+        """Put a queue on exactly these lists. It keeps its place on those that it is on already."""
+        for cause in self._causes.pop(queue, ()):
+            if cause not in causes:
+                del self.lists[cause][queue]
+                if not self.lists[cause]:
+                    del self.lists[cause]
+                    self.woken.pop(cause, None)
+        for cause in causes:
+            self.lists.setdefault(cause, {})[queue] = None
+        if causes:
+            self._causes[queue] = causes
+        if TICK in causes:
+            self.wake(TICK)
+
+    def wake(self, cause: int) -> None:
+        """Give a turn to every queue that waits for this."""
+        if cause in self.lists:
+            self.woken[cause] = len(self.lists[cause])
+
+    def take_turn(self, cause: int) -> int:
+        """Return the next queue of a woken list. Both go to the back of their lines."""
+        waiting = self.lists[cause]
+        if owed := min(self.woken.pop(cause), len(waiting)) - 1:
+            self.woken[cause] = owed
+        queue = next(iter(waiting))
+        waiting[queue] = waiting.pop(queue)
+        return queue
+
+    def encode(self) -> bytes:
+        """Return the lists as they are stored, or b"" if there are none."""
+        lists = sorted((cause, list(waiting)) for cause, waiting in self.lists.items())
+        return msgpack.encode((lists, list(self.woken.items()))) if lists else b""
+
+    def load(self, data: bytes) -> None:
+        """Fill these empty lists from what `encode` returned."""
+        lists, woken = _decoder.decode(data) if data else ([], [])
+        self.woken = dict(woken)
+        for cause, waiting in lists:
+            self.lists[cause] = dict.fromkeys(waiting)
+            for queue in waiting:
+                self._causes[queue] = (*self.causes(queue), cause)

@@ -1,0 +1,180 @@
+"""A message leaves its queue only for a reason that its user chose. Expected values are from the feature pages."""
+
+import gc
+import tracemalloc
+
+import pytest
+
+from sybline.state_machine import commands as c
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.replies import Done, Moved, Reason
+from sybline.state_machine.versions import needed_by
+from tests.broker.state_machine.queues.test_delivery_regressions import publish
+from tests.support.plain_log import PlainLog
+from tests.support.replicas import Replicas, reason_of
+
+
+@pytest.fixture
+def replicas():
+    return Replicas()
+
+
+def declare(replicas, name, size=100, *, key="", dead_letter=False, declaration=b"", **policy):
+    command = c.DeclareQueue(
+        replicas.root, name, key or name, size, -1, dead_letter, policy=QueuePolicy(**policy), declaration=declaration
+    )
+    assert replicas.apply(command) == Done()
+
+
+def reject_all(replicas, name):
+    replicas.discard(replicas.root, name, replicas.fetch(replicas.root, name))
+
+
+def drain(replicas, name):
+    """Ack the messages of a queue as they come, and return their ids."""
+    ids = []
+    while more := replicas.fetch(replicas.root, name):
+        replicas.settle(replicas.root, name, more)
+        replicas.tick()
+        ids += more
+    return ids
+
+
+def test_a_full_target_that_skips_publishes_parks_dead_letters(replicas):
+    declare(replicas, "late", 2, overflow="skip")
+    declare(replicas, "orders", message_ttl_ms=100, dead_letter_routing_key="late")
+    ids = replicas.publish("orders", 5)
+    replicas.tick(100)
+    assert replicas.counts("orders") == (0, 0, 3)
+    assert drain(replicas, "late") == ids
+
+
+@pytest.mark.parametrize(("has_other", "parked"), [(True, 0), (False, 1)])
+def test_a_full_temporary_subscriber_misses_a_dead_letter_only_if_another_queue_takes_it(replicas, has_other, parked):
+    declare(replicas, "viewer", 1, key="dead", overflow="skip", auto_delete=True)
+    declare(replicas, "archive", key="dead" if has_other else "elsewhere")
+    declare(replicas, "q", dead_letter_routing_key="dead")
+    replicas.publish("q", 2)
+    reject_all(replicas, "q")
+    assert (replicas.counts("q"), replicas.stats("archive").ready) == ((0, 0, parked), 2 * has_other)
+
+
+def test_queues_get_the_room_of_a_shared_target_in_turns(replicas):
+    declare(replicas, "dead", 1)
+    replicas.publish("dead")
+    ids = {}
+    for name in "abcd":
+        declare(replicas, name, dead_letter_routing_key="dead")
+        ids[name] = replicas.publish(name, 2)
+        reject_all(replicas, name)
+    replicas.tick()
+    assert sorted(drain(replicas, "dead")[1:5]) == [ids[name][0] for name in "abcd"]
+
+
+@pytest.mark.parametrize("delay_ms", [0, 500])
+def test_a_queue_does_not_expire_with_messages_that_were_due_before_it(replicas, delay_ms):
+    declare(replicas, "work")
+    declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
+    job = publish(replicas, "wait", c.Marks(delay_ms=delay_ms))
+    replicas.tick(60_000)
+    replicas.tick(2_000)
+    assert (replicas.machine.queue("wait"), replicas.fetch(replicas.root, "work")) == (None, [job])
+
+
+def test_a_queue_does_not_expire_with_parked_dead_letters(replicas):
+    declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
+    ids = replicas.publish("wait")
+    for _ in range(3):
+        replicas.tick(2_000)
+    declare(replicas, "work")
+    replicas.tick()
+    assert replicas.fetch(replicas.root, "work") == ids
+
+
+def test_a_redrive_stops_at_a_full_queue_that_drops_its_oldest(replicas):
+    declare(replicas, "orders", dead_letter=True)
+    declare(replicas, "review", 3, overflow="drop_oldest")
+    dead, waiting = replicas.publish("orders", 5), replicas.publish("review", 2)
+    reject_all(replicas, "orders")
+    assert replicas.apply(c.Redrive(replicas.root, "orders-dlq", 100, "review")) == Moved(1)
+    assert replicas.fetch(replicas.root, "review") == [*waiting, dead[0]]
+
+
+@pytest.mark.parametrize(
+    ("declaration", "other_key", "reached"),
+    [(b"", "other", ["failures"]), (b"", "failures", ["other"]), (b"amqp", "failures", ["failures", "other"])],
+)
+def test_a_dead_letter_key_reaches_the_queue_of_that_name(replicas, declaration, other_key, reached):
+    declare(replicas, "failures", key="shop.failures")
+    declare(replicas, "other", key=other_key)
+    declare(replicas, "orders", declaration=declaration, dead_letter_routing_key="failures")
+    replicas.publish("orders")
+    reject_all(replicas, "orders")
+    assert [name for name in ("failures", "other") if replicas.stats(name).ready] == reached
+
+
+def test_naming_a_queue_as_the_target_needs_a_permission_on_that_queue(replicas):
+    declare(replicas, "failures", key="shop.failures")
+    permissions = (c.Permission("CreateQueue", ("mine",), ()), c.Permission("SubmitMessage", ("failures",), ()))
+    assert replicas.apply(c.CreateRole(replicas.root, "narrow", "{}", permissions, has_names=True)) == Done()
+    policy = QueuePolicy(dead_letter_routing_key="failures")
+    command = c.DeclareQueue(replicas.user("ann", "narrow"), "mine", "mine", 1, -1, False, policy=policy)
+    assert reason_of(replicas.apply(command)) is Reason.FORBIDDEN
+    replicas.apply(c.Bind(replicas.root, "failures", "failures"))
+    assert replicas.apply(command) == Done()
+
+
+def test_a_full_queue_drops_the_lowest_priority_first_whatever_the_groups(replicas):
+    declare(replicas, "q", 3, overflow="drop_oldest", max_priority=200)
+    marks = [c.Marks(priority=priority, group=group) for priority, group in ((200, "g"), (5, ""), (1, "g"))]
+    first, routine, _ = (publish(replicas, "q", each) for each in marks)
+    second = publish(replicas, "q", marks[0])
+    assert [each.position for each in replicas.machine.peek("q", 0)] == [first, routine, second]
+
+
+def test_parked_dead_letters_of_version_3_move_after_the_upgrade():
+    replicas = Replicas(version=3)
+    declare(replicas, "q", dead_letter_routing_key="dead")
+    ids = replicas.publish("q", 2)
+    reject_all(replicas, "q")
+    replicas.apply(c.RaiseVersion(4))
+    replicas.tick()
+    declare(replicas, "dead")
+    replicas.tick()
+    assert replicas.fetch(replicas.root, "dead") == ids
+
+
+def test_a_queue_of_length_0_keeps_a_message_only_for_a_consumer(replicas):
+    declare(replicas, "dead")
+    declare(replicas, "q", 0, overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="dead")
+    root, dropped = replicas.root, replicas.publish("q")
+    assert replicas.counts("q") == (0, 0, 0)
+    replicas.apply(c.Subscribe(root, "q", root.consumer, ""))
+    delivered, late = replicas.publish("q", 2)
+    assert replicas.fetch(root, "q", 1) == [delivered]
+    replicas.tick(50)
+    assert replicas.fetch(root, "dead") == [*dropped, late]
+
+
+@pytest.mark.parametrize(("size", "levels", "version"), [(1, 31, 3), (0, 31, 4), (1, 32, 4)])
+def test_options_that_earlier_members_reject_wait_for_version_4(replicas, size, levels, version):
+    policy = QueuePolicy(max_priority=levels)
+    assert needed_by(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, policy=policy)) == version
+
+
+def test_deleting_a_queue_frees_its_memory_without_the_collector():
+    log = PlainLog()
+    log.declare("q")
+    groups = [c.Marks(group=f"customer-{number}") for number in range(1_000)]
+    runs = tuple(c.EnqueueRun(0, 1, 1) for _ in groups)
+    command = c.EnqueueFrame(log.root, ("q",), runs, bytes(len(runs)), marks=tuple(groups))
+    gc.disable()
+    tracemalloc.start()
+    try:
+        log.apply(command)
+        filled = tracemalloc.get_traced_memory()[0]
+        log.apply(c.DeleteQueue(log.root, "q"))
+        assert tracemalloc.get_traced_memory()[0] < filled / 10
+    finally:
+        tracemalloc.stop()
+        gc.enable()

@@ -1,0 +1,71 @@
+"""No command and no tick does more work as the state grows. Work is counted in function calls, not in time."""
+
+import cProfile
+from collections import Counter
+from typing import get_args
+
+import pytest
+
+from sybline.state_machine import commands
+from tests.support import heavy_loads
+from tests.support.plain_log import PlainLog
+
+LARGE = heavy_loads.LARGEST
+CALLS_MAX = 200_000  # About 100 ms.
+CALLS_PER_ITEM_MAX = 120
+_SLACK = 2_000  # A larger state has a few more chunks and pages.
+
+
+def count_calls(load, size, version=None):
+    """Return the most calls that one entry took, by the name of its command."""
+    log, most = PlainLog() if version is None else PlainLog(version=version), Counter()
+    step = load(log, size)
+
+    def run(command, apply):
+        profile = cProfile.Profile()
+        reply = profile.runcall(apply)
+        name = type(command).__name__
+        most[name] = max(most[name], sum(entry.callcount for entry in profile.getstats()))
+        return reply
+
+    log.run = run
+    heavy_loads.take_step(log, step)
+    return most
+
+
+def grown(load, version=None):
+    """Return the commands whose work grows with the state, with their calls at one size and at ten times that size."""
+    small, large = (count_calls(load, size, version) for size in (LARGE // 10 + 1, LARGE))
+    small["Tick"] = max(small.values())  # At the small size, a command may leave nothing to the ticks.
+    return {
+        name: (small[name], calls)
+        for name, calls in large.items()
+        if calls > min(1.5 * small[name] + _SLACK, CALLS_MAX)
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("load", heavy_loads.BOUNDED)
+def test_ten_times_the_load_takes_no_more_work_for_each_entry(load):
+    assert grown(load) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("load", heavy_loads.PROPORTIONAL)
+def test_an_atomic_command_takes_a_fixed_amount_of_work_for_each_thing_that_it_names(load):
+    for size in (LARGE // 100, LARGE // 10):
+        assert max(count_calls(load, size).values()) <= CALLS_PER_ITEM_MAX * size
+
+
+@pytest.mark.slow
+def test_the_count_finds_the_unbounded_work_of_version_3():
+    assert set(grown(heavy_loads.large_message_replaces_small_ones, version=3)) == {"Enqueue"}
+
+
+def test_every_command_is_counted():
+    counted = {
+        name
+        for load in (heavy_loads.small_commands_in_a_large_cluster, heavy_loads.all_sessions_end_at_a_restore)
+        for name in count_calls(load, 2)
+    }
+    assert {kind.__name__ for kind in get_args(commands.AnyCommand)} - counted == {"RaiseVersion"}  # Once in a release.

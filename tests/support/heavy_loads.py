@@ -1,0 +1,379 @@
+"""The heaviest loads of the state machine, at any size. A test counts their calls, and a benchmark times them.
+
+Each function builds its state with `size` queues, messages or bindings, and returns the step to measure. The ticks that
+follow are measured too.
+"""
+
+from collections.abc import Callable
+
+from sybline import limits
+from sybline.state_machine import commands as c
+from sybline.state_machine.policy import QueuePolicy
+from tests.support.plain_log import PlainLog
+from tests.support.replicas import FOR_EVER_MS, PASSWORD, ranges_of, token_named
+
+Step = Callable[[], object]
+Load = Callable[[PlainLog, int], Step]
+LARGEST = limits.QUEUES_MAX - 10  # It leaves room for the other queues of a load.
+PROCESS = b"process1"
+NO_LIMIT = limits.QUEUE_NUMBER_MAX
+_TICKS = 2  # Every later tick of a backlog does the same.
+TO_DEAD = {"dead_letter_routing_key": "dead"}
+
+
+def take_step(log: PlainLog, step: Step) -> None:
+    """Run the step of a load, and the first ticks after it."""
+    step()
+    for _ in range(_TICKS):
+        log.now_ms += 20
+        log.apply(c.Tick())
+
+
+def declare(log, name, size=NO_LIMIT, *, by=None, max_bytes=0, attempts=-1, dead_letter=False, **policy):
+    log.apply(c.DeclareQueue(by or log.root, name, name, size, attempts, dead_letter, max_bytes, QueuePolicy(**policy)))
+
+
+def declare_many(log, count, size=NO_LIMIT, **options):
+    names = [f"q{number}" for number in range(count)]
+    for name in names:
+        declare(log, name, size, **options)
+    return names
+
+
+def fan_out(log, names):
+    log.apply(c.DeclareExchange(log.root, "all", "fanout"))
+    for name in names:
+        log.apply(c.AddBinding(log.root, "all", "", name))
+
+
+def publish(log, key, count=1, marks=None, *, exchange=""):
+    """Publish messages that are a run each, as single publishes are. `marks` returns those of each number."""
+    for first in range(0, count, limits.MARKED_ROWS_MAX):
+        numbers = range(first, min(count, first + limits.MARKED_ROWS_MAX))
+        runs = tuple(c.EnqueueRun(0, 1, 1 + number % 2) for number in numbers)
+        bodies, all_marks = bytes(sum(run.size_bytes for run in runs)), tuple(map(marks, numbers)) if marks else ()
+        log.apply(c.EnqueueFrame(log.root, (key,), runs, bodies, exchanges=(exchange,), marks=all_marks))
+
+
+def connect(log, name):
+    consumer, info = name.encode().ljust(8, b".") + PROCESS, c.ConnectionInfo("AMQP", "", "", 1)
+    epoch = log.machine.credential("root").epoch
+    log.apply(c.OpenSession("root", epoch, consumer, consumer, FOR_EVER_MS, connection=info))
+    return c.Caller("root", consumer)
+
+
+def after(log, milliseconds):
+    return lambda: setattr(log, "now_ms", log.now_ms + milliseconds)
+
+
+# --- loads whose work must not grow with their size ---
+def messages_expire(log, size):
+    declare(log, "dead")
+    declare(log, "q", **TO_DEAD)
+    publish(log, "q", size, lambda number: c.Marks(ttl_ms=100, group=f"g{number % 9}"))
+    return lambda: (after(log, 100)(), log.fetch(log.root, "q"))
+
+
+def one_batch_expires(log, size):
+    declare(log, "q", message_ttl_ms=100, dead_letter=True)
+    log.publish("q", 2 * size)
+    return after(log, 100)
+
+
+def leased_batch_expires(log, size):
+    declare(log, "q", message_ttl_ms=100)
+    log.publish("q", size)
+    for _ in range(size):
+        log.fetch(log.root, "q", 1)
+    return after(log, 100)
+
+
+def messages_expire_in_many_queues(log, size):
+    declare(log, "dead")
+    fan_out(log, declare_many(log, size, message_ttl_ms=100, **TO_DEAD))
+    publish(log, "", exchange="all")
+    return after(log, 100)
+
+
+def delays_end(log, size):
+    declare(log, "q", max_priority=255)
+    publish(log, "q", size, lambda number: c.Marks(delay_ms=100, ttl_ms=9_000, priority=number % 10, group="g"))
+    return after(log, 100)
+
+
+def retries_end(log, size):
+    declare(log, "q", retry_delay_ms=100)
+    publish(log, "q", size)
+    log.give_back(log.root, "q", log.fetch(log.root, "q", size))
+    return after(log, 200)
+
+
+def leases_expire(log, size):
+    declare(log, "q", attempts=1, dead_letter=True)
+    publish(log, "q", size)
+    for _ in range(size):
+        log.now_ms += 1
+        log.fetch(log.root, "q", 1, lease_ms=60_000)
+    return after(log, 60_000)
+
+
+def consumer_with_many_leases_leaves(log, size):
+    declare(log, "q")
+    publish(log, "q", size)
+    consumer = log.session("consumer")
+    log.fetch(consumer, "q", size)
+    return lambda: log.apply(c.CloseSession(consumer, is_broken=True))
+
+
+def batch_is_rejected(log, size):
+    declare(log, "dead")
+    declare(log, "q", **TO_DEAD)
+    ids = log.publish("q", size)
+    log.fetch(log.root, "q", size)
+    return lambda: log.discard(log.root, "q", ids)
+
+
+def batch_replaces_single_messages(log, size):
+    declare(log, "dead")
+    declare(log, "q", size, overflow="drop_oldest", **TO_DEAD)
+    publish(log, "q", size)
+    return lambda: log.publish("q", size)
+
+
+def large_message_replaces_small_ones(log, size):
+    declare(log, "q", max_bytes=2 * size, overflow="drop_oldest")
+    publish(log, "q", size)
+    return lambda: log.publish("q", body=bytes(2 * size))
+
+
+def urgent_group_overflows(log, size):
+    declare(log, "q", size, overflow="drop_oldest", max_priority=9)
+    publish(log, "q", size, lambda number: c.Marks(priority=9 if number < size - 1 else 1, group="g"))
+    return lambda: publish(log, "q", 1, lambda _: c.Marks(priority=9))
+
+
+def _park_in_many_queues(log, size):
+    declare(log, "dead", 1)
+    log.publish("dead")
+    fan_out(log, declare_many(log, size, **TO_DEAD))
+    publish(log, "", 1, lambda _: c.Marks(ttl_ms=50), exchange="all")
+    log.tick(50)
+
+
+def publish_beside_parked_dead_letters(log, size):
+    declare(log, "unrelated")
+    _park_in_many_queues(log, size)
+    return lambda: log.publish("unrelated")
+
+
+def shared_target_gets_room(log, size):
+    _park_in_many_queues(log, size)
+    return lambda: (log.settle(log.root, "dead", log.fetch(log.root, "dead")), declare(log, "new"))
+
+
+def dead_letters_lack_their_keys(log, size):
+    declare(log, "q")
+    ids = log.publish("q", size)
+    log.apply(c.ConfigureQueue(log.root, "q", NO_LIMIT, -1, 0, QueuePolicy(dead_letter_exchange="amq.default")))
+    log.discard(log.root, "q", log.fetch(log.root, "q", len(ids)))
+
+    def supply():
+        number, wanted = log.machine.unknown_routing_keys(500)
+        log.apply(c.RouteDeadLetters(number, tuple((key, "q") for key, _ in wanted)))
+
+    return supply
+
+
+def dead_letters_are_redriven(log, size):
+    declare(log, "q", dead_letter=True)
+    publish(log, "q", size)
+    log.discard(log.root, "q", log.fetch(log.root, "q", size))
+    log.tick()
+    return lambda: log.apply(c.Redrive(log.root, "q-dlq", size))
+
+
+def queues_expire(log, size):
+    fan_out(log, declare_many(log, size, expires_ms=1_000))
+    return after(log, 1_000)
+
+
+def connection_with_exclusive_queues_closes(log, size):
+    connection = connect(log, "client")
+    fan_out(log, declare_many(log, size, by=connection, exclusive=True, overflow="skip"))
+    return lambda: log.logout(connection)
+
+
+def member_with_connections_dies(log, size):
+    for number in range(size):
+        connection = connect(log, str(number))
+        declare(log, f"q{number}", by=connection, exclusive=True, overflow="skip")
+        log.apply(c.Subscribe(connection, f"q{number}", connection.consumer, ""))
+    return after(log, limits.SUBSCRIPTION_MS)
+
+
+def backlog_is_purged_and_deleted(log, size):
+    for name in "ab":
+        declare(log, name, max_priority=9)
+        publish(log, name, size, lambda number: c.Marks(ttl_ms=9_000, priority=number % 10, group=str(number)))
+    log.fetch(log.root, "b", size)
+    return lambda: (log.apply(c.Purge(log.root, "a")), log.apply(c.DeleteQueue(log.root, "b")))
+
+
+def full_fanout_gets_the_largest_part_of_a_frame(log, size):
+    """The member cuts a frame by `run_cost`, so a larger fanout gets fewer messages at a time."""
+    names = declare_many(log, size // 40, 10, overflow="drop_oldest")
+    fan_out(log, names)
+    publish(log, "", 10, exchange="all")
+    rows = max(1, limits.PUBLISH_COST_MAX // log.machine.run_cost("", "all", is_marked=True))
+    return lambda: publish(log, "", rows, lambda number: c.Marks(ttl_ms=600_000 + number), exchange="all")
+
+
+def small_commands_in_a_large_cluster(log, size):
+    """Every type of command that names a few things, beside `size` of each thing."""
+    root, owner, process = log.root, c.Owner("controller", ""), PROCESS
+    names = declare_many(log, size, expires_ms=limits.TTL_MS_MAX)
+    for number, name in enumerate(names):
+        connection = connect(log, str(number))
+        log.apply(c.DeclareExchange(root, name, "topic"))
+        log.apply(c.AddBinding(root, name, "a.*", name))
+        log.apply(c.Subscribe(connection, name, connection.consumer, ""))
+        log.apply(c.EnqueueFrame(root, (name,), (c.EnqueueRun(0, 1, 1),), b"x", producer=name.encode(), sequence=1))
+        log.fetch(connection, name)
+        log.apply(c.CreateUser(root, name, PASSWORD))
+
+    def step() -> None:
+        single, grant = c.Enqueue(root, ("q",), (c.EnqueueRun(0, 1, 1),), b"x"), (c.Permission("Ack", ("q",), ()),)
+        declare(log, "q", dead_letter=True, single_active_consumer=True)
+        log.apply(c.Subscribe(root, "q", connection.consumer[::-1], ""))
+        log.apply(c.Unsubscribe("q", connection.consumer[::-1], 0))
+        log.apply(c.ConfigureQueue(root, "q", 100, -1, 0, QueuePolicy()))
+        log.apply(c.EnqueueBatch((single, single, single)))
+        ids = log.fetch(root, "q")
+        log.apply(c.ConsumerBatch((c.Ack(root, "q", ranges_of(ids[:1])),)))
+        log.give_back(root, "q", ids[1:2])
+        log.discard(root, "q", ids[2:])
+        log.settle(root, "q", log.fetch(root, "q"))
+        user = log.user("ann", "ROOT")
+        epoch = log.machine.credential("ann").epoch
+        for command in (
+            single,
+            c.EnqueueFrame(root, ("a.b",), single.runs, b"x", exchanges=(names[0],)),
+            c.EnqueuePart(root, ("q",), single.runs, b"x", producer=b"p", sequence=1, part_of=2),
+            c.Renew(connection, names[-1], 1_000),
+            c.RenewAll(process, connection.consumer, connection.consumer, 1_000),
+            c.RenewSubscriptions(process),
+            c.AnnounceConsumers(process, "q", 1),
+            c.Redrive(root, "q-dlq", 1),
+            c.RouteDeadLetters(1, ()),
+            c.Purge(root, "q"),
+            c.Bind(root, "q", "key"),
+            c.Unbind(root, "q", "key"),
+            c.SetQueueAccess(root, "q", ("root",), ()),
+            c.DeclareExchange(root, "x", "topic"),
+            c.ConfigureExchange(root, "x", names[0]),
+            c.AddBinding(root, "x", "#", "q"),
+            c.RemoveBinding(root, "x", "#", "q"),
+            c.DeleteExchange(root, "x"),
+            c.SetQueueOwner(root, "q", owner, ""),
+            c.DeleteOwnedQueue(root, "q", owner.name, False),
+            c.DeleteQueue(root, names[0]),
+            c.BootstrapAdmin("root", PASSWORD),
+            c.CreateRole(root, "role", "{}", grant),
+            c.ReplaceRole(root, "role", "{ }", grant),
+            c.AssignRole(root, "ann", "role"),
+            c.UnassignRole(root, "ann", "role"),
+            c.DeleteRole(root, "role"),
+            c.RenewSession(user, token_named("ann"), 1_000),
+            c.RenewPasswordHash("ann", epoch, PASSWORD),
+            c.ChangePassword(user, PASSWORD, epoch),
+            c.CloseSession(user),
+            c.SetPassword(root, "ann", PASSWORD),
+            c.EndSessions(root, "ann"),
+            c.DeleteUser(root, "ann"),
+            c.ApplyUser(root, "bob", owner, "", (), "{}", grant, PASSWORD, "1", 0),
+            c.ReleaseUser(root, "bob", owner.name, True),
+            c.SetClock(5),
+            c.AdoptSettings((("queues.messages", "5"),)),
+            c.ChooseSettings(root, (("queues.messages", "6"),), ()),
+        ):
+            log.apply(command)
+
+    return step
+
+
+BOUNDED: tuple[Load, ...] = (
+    messages_expire,
+    one_batch_expires,
+    leased_batch_expires,
+    messages_expire_in_many_queues,
+    delays_end,
+    retries_end,
+    leases_expire,
+    consumer_with_many_leases_leaves,
+    batch_is_rejected,
+    batch_replaces_single_messages,
+    large_message_replaces_small_ones,
+    urgent_group_overflows,
+    publish_beside_parked_dead_letters,
+    shared_target_gets_room,
+    dead_letters_lack_their_keys,
+    dead_letters_are_redriven,
+    queues_expire,
+    connection_with_exclusive_queues_closes,
+    member_with_connections_dies,
+    backlog_is_purged_and_deleted,
+    full_fanout_gets_the_largest_part_of_a_frame,
+    small_commands_in_a_large_cluster,
+)
+
+
+# --- atomic commands, whose work grows with what they name, up to a documented limit ---
+def one_message_to_a_fanout(log, size):
+    fan_out(log, declare_many(log, size))
+    return lambda: publish(log, "", exchange="all")
+
+
+def one_message_to_a_fanout_of_subscribers(log, size):
+    fan_out(log, declare_many(log, size, auto_delete=True, overflow="skip"))
+    return lambda: publish(log, "", exchange="all")
+
+
+def one_message_to_a_fanout_of_full_queues(log, size):
+    fan_out(log, declare_many(log, size, 1, overflow="drop_oldest"))
+    publish(log, "", exchange="all")
+    return lambda: publish(log, "", exchange="all")
+
+
+def single_messages_are_fetched_and_acked(log, size):
+    declare(log, "q")
+    publish(log, "q", size)
+    return lambda: log.apply(c.Ack(log.root, "q", ranges_of(log.fetch(log.root, "q", size)), True))
+
+
+def queue_with_bindings_is_deleted(log, size):
+    declare(log, "q")
+    for number in range(size):
+        log.apply(c.AddBinding(log.root, "amq.direct", str(number), "q"))
+    return lambda: log.apply(c.DeleteQueue(log.root, "q"))
+
+
+def exchange_with_bindings_is_deleted(log, size):
+    fan_out(log, declare_many(log, size))
+    return lambda: log.apply(c.DeleteExchange(log.root, "all"))
+
+
+def all_sessions_end_at_a_restore(log, size):
+    for number in range(size):
+        log.session(str(number))
+    return lambda: log.apply(c.ResetAccess("root", PASSWORD))
+
+
+PROPORTIONAL: tuple[Load, ...] = (
+    one_message_to_a_fanout,
+    one_message_to_a_fanout_of_subscribers,
+    one_message_to_a_fanout_of_full_queues,
+    single_messages_are_fetched_and_acked,
+    queue_with_bindings_is_deleted,
+    exchange_with_bindings_is_deleted,
+    all_sessions_end_at_a_restore,
+)
