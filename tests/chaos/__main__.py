@@ -1,7 +1,7 @@
 """`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
-    python -m tests.chaos [--fleet | --features | --amqp] [--power-loss] [--rounds full|quick|leaders|N] [--seed S]
-        [--directory DIR]
+    python -m tests.chaos [--fleet | --features | --amqp | --conservation] [--power-loss]
+        [--rounds full|quick|leaders|N] [--seed S] [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
 times, and does nothing else. With power loss (`make power`) there are kills only, every second one of all members, and
@@ -9,7 +9,8 @@ what was not synced is lost. The seed fixes the faults and their order, not the 
 1: something forbidden was found, or the run did too little to count. With `--fleet`, the load is about 200 pods of
 three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
 once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
-has 18 rounds.
+has 18 rounds. With `--conservation`, clients use random options under the conservation checker, for nine rounds. A run
+without any of these five flags ends with that one.
 """
 
 import argparse
@@ -21,7 +22,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.chaos import amqp_run, features
+from tests.chaos import amqp_run, conservation, features
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
@@ -48,6 +49,7 @@ def main() -> int:
     parser.add_argument("--fleet", action="store_true", help="the load of many pods")
     parser.add_argument("--features", action="store_true", help="a load with all delivery features")
     parser.add_argument("--amqp", action="store_true", help="a load of AMQP clients")
+    parser.add_argument("--conservation", action="store_true", help="only the load with random options")
     parser.add_argument("--power-loss", action="store_true", help="who is killed loses its power")
     parser.add_argument("--rounds", default="full", help="full, quick, leaders or N kills")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000))
@@ -58,11 +60,27 @@ def main() -> int:
         parser.error("--features cannot be combined with --fleet or --power-loss")
     if arguments.amqp and (arguments.fleet or arguments.features or arguments.power_loss):
         parser.error("--amqp cannot be combined with --fleet, --features or --power-loss")
+    has_other = arguments.fleet or arguments.features or arguments.amqp or arguments.power_loss
+    if arguments.conservation and has_other:
+        parser.error("--conservation cannot be combined with --fleet, --features, --amqp or --power-loss")
     if arguments.fleet:
         plan = replace(plan, load=FLEET_LOAD, fleet=FleetSize())
     directory = arguments.directory or Path(tempfile.mkdtemp(prefix="sybline-chaos-"))
     print(f"seed {arguments.seed}, data and logs in {directory}", flush=True)
     began = time.monotonic()
+    is_good = arguments.conservation or run_chosen(arguments, plan, directory)
+    if not has_other:
+        plan = conservation.PLAN if arguments.rounds == "full" else plan
+        outcome = asyncio.run(conservation.run_conservation(directory / "conservation", plan, arguments.seed))
+        print(outcome.summary())
+        is_good = is_good and outcome.is_clean
+    verdict = "clean" if is_good else "NOT CLEAN"
+    print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
+    return 0 if is_good else 1
+
+
+def run_chosen(arguments: argparse.Namespace, plan: Plan, directory: Path) -> bool:
+    """Run the load that the flags choose, print its figures, and return whether it was good."""
     if arguments.features:
         plan = features.PLAN if arguments.rounds == "full" else plan
         outcome = asyncio.run(features.run_features(directory, plan, arguments.seed))
@@ -73,10 +91,7 @@ def main() -> int:
         outcome = asyncio.run(run_chaos(directory, plan, arguments.seed, power=arguments.power_loss))
     print(outcome.summary())
     # A member that reads its whole disk again after a power loss takes time from the others.
-    is_good = outcome.is_clean if arguments.power_loss or arguments.features or arguments.amqp else outcome.is_good
-    verdict = "clean" if is_good else "NOT CLEAN"
-    print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
-    return 0 if is_good else 1
+    return outcome.is_clean if arguments.power_loss or arguments.features or arguments.amqp else outcome.is_good
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from tests.chaos.amqp_load import AmqpLoad
 from tests.chaos.feature_load import FeatureLoad
 from tests.chaos.fleet import FLEET_LOAD, SMALL_FLEET, FleetSize
 from tests.chaos.power import Power
+from tests.chaos.random_load import RandomLoad
 from tests.support.cluster import Cluster
 from tests.support.load import LIGHT, Load, LoadSettings
 from tests.support.waiting import HANG_S, wait_for
@@ -82,7 +83,7 @@ class Chaos:
     """Carries out rounds on a cluster under load."""
 
     cluster: Cluster
-    load: Load | FeatureLoad | AmqpLoad
+    load: Load | FeatureLoad | AmqpLoad | RandomLoad
     plan: Plan
     rng: random.Random
     power: Power | None = None  # then who is killed loses it

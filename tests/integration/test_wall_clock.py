@@ -8,28 +8,14 @@ from pathlib import Path
 import pytest
 
 from tests.support.client import Client, logged_in
+from tests.support.clocks import Clocks
 from tests.support.cluster import Cluster
-from tests.support.disk_shim import DiskShim
 from tests.support.waiting import HANG_S, wait_until
 
 pytestmark = pytest.mark.integration
 HOUR_S = 3600
 LEASE_S = 2.0
 QUEUE = "clock"
-
-
-class Clocks:
-    """The wall clock of each member of a cluster."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._shims = {
-            number: DiskShim(member.data_dir, is_recording=False) for number, member in cluster.members.items()
-        }
-        for number, member in cluster.members.items():
-            member.environment |= self._shims[number].environment()
-
-    def jump(self, member: int, seconds: int) -> None:
-        self._shims[member].control.wall_clock_s += seconds
 
 
 @pytest.fixture

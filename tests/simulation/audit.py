@@ -29,11 +29,12 @@ COUNTED: dict[type, str] = {
 class Audit:
     """Reads the log once, although it is asked for each member, and again after the last power loss."""
 
-    def __init__(self, history: History, plain_queue: str) -> None:
+    def __init__(self, history: History, plain_queue: str, *, has_features: bool) -> None:
+        """`has_features`: the clients are those of `features.py`, whose topology `Promises` knows."""
         self._history = history
         self._plain_queue = plain_queue
         self._messages = Messages(plain_queue)
-        self._promises = Promises(history.totals)
+        self._promises = Promises(history.totals) if has_features else None
         self._checked_index = 0
 
     def check(self, member: int, index: int, machine: StateMachine) -> None:
@@ -50,11 +51,13 @@ class Audit:
     def _check_replies(self, index: int, machine: StateMachine) -> None:
         for applied in self._history.carried_out(self._checked_index):
             self._messages.apply(applied)
-            self._promises.apply(applied)
+            if self._promises is not None:
+                self._promises.apply(applied)
             if type(applied.command) in COUNTED and not isinstance(applied.reply, Rejected):
                 self._history.totals[COUNTED[type(applied.command)]] += 1
         self._checked_index = index
-        self._promises.check_contents(machine)
+        if self._promises is not None:
+            self._promises.check_contents(machine)
         stats, expected = machine.queue(self._plain_queue), self._messages.ready_and_leased()
         if stats is not None and (stats.ready, stats.leased) != expected:
             raise Violation("queue", f"{stats} differs from {expected}, which the replies add up to")

@@ -23,7 +23,6 @@ from sybline.replication.calls.reads import Reads
 from sybline.replication.counters import Counters, NoObserver
 from sybline.replication.pressure import Pressure
 from sybline.replication.raft.group_commit import GroupCommit
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
@@ -39,12 +38,15 @@ from sybline.state_machine.commands.batches import ConsumerCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.util.fail_stop import FailStopEdge
+from tests.conservation.checker import Finding
 from tests.simulation.application import OpenEdge
 from tests.simulation.audit import Audit
+from tests.simulation.configurations import Configuration
 from tests.simulation.features import Features
 from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host
 from tests.simulation.questions import Questions
+from tests.simulation.random_users import RandomUsers
 from tests.simulation.streams import Consumer, Heard, Producer, Program
 from tests.simulation.violation import Violation
 from tests.simulation.watched import WatchedNode
@@ -68,13 +70,26 @@ def _ignore(outcome: object) -> None: ...
 class Workload:
     """The programs of a run and the check of their results. They outlive the members that they use."""
 
-    def __init__(self, history: History, rng: random.Random, plain_rate: float) -> None:
-        """`plain_rate`: the share of client actions that use the plain queue besides the delivery features."""
-        self.plain_rate = plain_rate
+    def __init__(self, history: History, rng: random.Random, configuration: Configuration) -> None:
+        self.plain_rate, self.state_version = configuration.plain_rate, configuration.state_version
+        self._history = history
         producers = [Producer(CALLER, QUEUE, name) for name in (b"one", b"other")]
         self.streams: list[Program] = [*producers, *(Consumer(CALLER, QUEUE, number) for number in (1, 2))]
-        self.features = Features(CALLER, rng)
-        self.audit = Audit(history, QUEUE)
+        self.features = (
+            RandomUsers(CALLER, rng, history.totals) if configuration.conservation else Features(CALLER, rng)
+        )
+        self.audit = Audit(history, QUEUE, has_features=not configuration.conservation)
+        self._observed_index = 0
+
+    def observe(self, machine: StateMachine, index: int, reply: AnyReply) -> None:
+        """Show an entry to the conservation checker, when the first member has applied it."""
+        if not isinstance(self.features, RandomUsers) or index <= self._observed_index:
+            return
+        self._observed_index = index
+        try:
+            self.features.observer.applied(machine, self._history.first_application(index), reply)
+        except Finding as finding:
+            raise Violation(finding.kind, finding.text) from finding
 
 
 class _CallOutcome:
@@ -250,8 +265,8 @@ class BrokerClients:
             return OpenSession(USER, credential.epoch, TOKEN, CALLER.consumer, FOR_EVER_MS)
         if machine.queue(QUEUE) is None:
             return DeclareQueue(CALLER, QUEUE, QUEUE, 1_000_000, 0, False)
-        if machine.version < versions.KNOWN:
-            return RaiseVersion(versions.KNOWN)
+        if machine.version < self._workload.state_version:
+            return RaiseVersion(self._workload.state_version)
         return None
 
     def propose(self, command: AnyCommand, rng: random.Random, heard: Heard = _ignore) -> None:
@@ -309,6 +324,7 @@ class BrokerClients:
         self._history.applied(self._host.member, index, tag)
         forgotten = isinstance(reply, Rejected) and reply.reason is Reason.REPLY_FORGOTTEN
         self._history.replied(index, self.state.machine.now_ms, reply, forgotten=forgotten)
+        self._workload.observe(self.state.machine, index, reply)
         self._is_stamped = True
         if origin == self._proposals.origin:
             self._proposals.applied(sequence, reply)

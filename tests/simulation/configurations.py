@@ -4,8 +4,10 @@ from dataclasses import dataclass, field
 
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
+from sybline.state_machine import versions
 from sybline.storage.journal import JournalOptions
 from tests.simulation.features import BOUNDS as SHORT_SUBSCRIPTIONS
+from tests.simulation.random_users import BOUNDS as SHORT_STEPS
 
 QUICK = Timing(election_s=0.3, heartbeat_s=0.08, disconnect_jitter_s=(0.01, 0.06), fast_retry_s=(0.03, 0.1))
 SMALL = JournalOptions(segment_bytes=2_000, recent_bytes=6_000, margin_entries=20, margin_bytes=6_000)
@@ -55,6 +57,9 @@ class Configuration:
     is_hasty: bool | None = None  # without pre-vote and stickiness; None: in half of the runs
     product_state: bool = False  # The state machine runs, and clients use all delivery features.
     plain_rate: float = 1.0  # With `product_state`, the share of client actions that also use a plain queue.
+    # With `product_state`, clients use random options instead, and the conservation checker follows each entry.
+    conservation: bool = False
+    state_version: int = versions.KNOWN
     administration: Administration | None = None
     last_power_loss_rate: float = 0.5  # The share of runs that end with a power loss of all members.
     ambush_rate: float = 0.0  # of the steps of each change of the membership
@@ -182,6 +187,20 @@ CONFIGURATIONS: dict[str, Configuration] = {
         product_state=True,
         plain_rate=0.0,
         bounds=SHORT_SUBSCRIPTIONS,
+        last_power_loss_rate=0.1,
+    ),
+    "conservation": Configuration(
+        faults=("crash", "power", "stop", "pause", "jump", "jump"),
+        gap_s=1.5,
+        lasts_s=(0.1, 1.2),
+        members=1,
+        seconds=2.5,
+        rate=10.0,
+        options=JournalOptions(segment_bytes=32_000, recent_bytes=6_000, margin_entries=3, margin_bytes=2_000),
+        product_state=True,
+        plain_rate=0.0,
+        conservation=True,
+        bounds=SHORT_STEPS,
         last_power_loss_rate=0.1,
     ),
     "everything": Configuration(

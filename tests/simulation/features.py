@@ -153,18 +153,18 @@ class Subscriber(Program):
 
     def __init__(self, login: Caller, queue: str, number: int) -> None:
         super().__init__()
-        self._login, self._queue, self._number = login, queue, number
+        self._login, self.queue, self._number = login, queue, number
         self._caller: Caller | None = None
         self._held: list[int] = []
 
     def _begin(self, rng: random.Random) -> None:
         if self._caller is not None and rng.random() < 0.8:  # Otherwise the member of the old stream is gone, too.
             self._propose(CloseSession(self._caller, is_broken=rng.random() < 0.5), rng, _ignore)
-            self._propose(Unsubscribe(self._queue, self._caller.consumer, rng.choice((0, 200))), rng, _ignore)
+            self._propose(Unsubscribe(self.queue, self._caller.consumer, rng.choice((0, 200))), rng, _ignore)
         self._held = []
         self._caller = Caller(self._login.user, b"%2d%6d" % (self._number, self._stream) + PROCESS)
         name = rng.choice(("", f"subscriber-{self._number}"))
-        self._propose(Subscribe(self._login, self._queue, self._caller.consumer, name), rng, _ignore)
+        self._propose(Subscribe(self._login, self.queue, self._caller.consumer, name), rng, _ignore)
 
     def _go_on(self, rng: random.Random) -> None:
         assert self._caller is not None
@@ -174,10 +174,10 @@ class Subscriber(Program):
             ranges = tuple(PositionRange(position, 1) for position in sorted(answered))
             ack, delayed = partial(Ack, is_final=True), partial(Nack, delays_ms=(150,) * len(ranges))
             kinds: tuple[Callable[..., AnyCommand], ...] = (ack, ack, ack, Nack, Nack, delayed, Discard)
-            self._propose(rng.choice(kinds)(self._caller, self._queue, ranges), rng, _ignore)
+            self._propose(rng.choice(kinds)(self._caller, self.queue, ranges), rng, _ignore)
         if rng.random() < 0.6:
             amount, lease_ms = rng.choice((1, 3, 10)), rng.choice((100, 1_000))
-            checkout = Checkout(self._caller, self._queue, amount, limits.MIB, lease_ms, login=self._login.consumer)
+            checkout = Checkout(self._caller, self.queue, amount, limits.MIB, lease_ms, login=self._login.consumer)
             self._propose(checkout, rng, self._leased)
 
     def _leased(self, outcome: object) -> None:

@@ -122,11 +122,17 @@ class History:
         if first != reply and not forgotten and not isinstance(self._commands[tag], Tick):
             raise Violation("applied twice", f"{tag.hex()}: {first}, then {reply}")
 
+    def first_application(self, index: int) -> object | None:
+        """Return the command at an index, or None if it is a repeat. Only a tick takes effect twice."""
+        tag = self._tags[index]
+        command = self._commands[tag]
+        return command if self.index_of[tag] == index or isinstance(command, Tick) else None
+
     def carried_out(self, after: int) -> Iterator[Applied]:
-        """Yield the commands after an index in order, with batches unpacked. Only a tick takes effect twice."""
+        """Yield the commands after an index in order, with batches unpacked."""
         for index, tag in self.in_order():
             command, reply = self._commands[tag], self._replies[tag]
-            if index <= after or (self.index_of[tag] != index and not isinstance(command, Tick)):
+            if index <= after or self.first_application(index) is None:
                 continue
             position = index * limits.BATCH_MESSAGES_MAX
             if not isinstance(command, EnqueueBatch | ConsumerBatch):

@@ -18,6 +18,7 @@ from tests.simulation.simulation import simulate
 
 PROGRESS_S = 20.0
 INTERRUPTED = 130  # The exit status that shells use for SIGINT.
+_DEATHS = ("expired", "overflow", "discarded", "delivery_limit")
 REPORTED = (
     "acknowledged",
     "unknown",
@@ -46,8 +47,13 @@ REPORTED = (
     *COUNTED.values(),
     "messages with marks",
     "of them delivered",
-    *(f"dead letters ({reason})" for reason in ("expired", "overflow", "discarded", "delivery_limit")),
+    *(f"dead letters ({reason})" for reason in _DEATHS),
     "runs with delivery commands",
+    "confirmed messages",  # This and the following are those of the conservation checker.
+    "acked",
+    "redriven",
+    *(f"dead-lettered {reason}" for reason in _DEATHS),
+    *(f"removed {reason}" for reason in (*_DEATHS, "unroutable", "cycle", "purged", "queue_deleted")),
 )
 Work = tuple[str, int, float | None]  # configuration, seed, seconds
 

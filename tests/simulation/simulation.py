@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from typing import Any
 from unittest import mock
 
 from sybline import limits
@@ -76,7 +77,7 @@ class Simulation:
             awaits_commits=self._rng.random() < 0.5,
         )
         self._tags = 0
-        self._workload = Workload(self.history, random.Random(f"{seed} workload"), configuration.plain_rate)
+        self._workload = Workload(self.history, random.Random(f"{seed} workload"), configuration)
         self._seed = seed
         self.hosts: dict[int, Host] = {}
         for member in first.ids:
@@ -300,12 +301,12 @@ def small_bounds(bounds: dict[str, int]) -> Iterator[None]:
         yield
 
 
-def simulate(name: str, seed: int, seconds: float | None = None) -> Outcome:
+def simulate(name: str, seed: int, seconds: float | None = None, **changes: Any) -> Outcome:
     """Run a configuration with a seed; equal arguments give equal outcomes in every process.
 
-    `seconds`: of virtual time under faults, instead of the configuration's own.
+    `seconds`: of virtual time under faults, instead of the configuration's own. `changes` replace its other fields.
     """
-    configuration = CONFIGURATIONS[name]
+    configuration = replace(CONFIGURATIONS[name], **changes)
     if seconds is not None:
         configuration = replace(configuration, seconds=seconds)
     with small_bounds(configuration.bounds):

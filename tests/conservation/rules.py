@@ -1,0 +1,282 @@
+"""The reasons for which the manual lets a message leave a queue, and where it must go then.
+
+Each rule names its page in docs/. Nothing here comes from the state machine, its model or docs/internals/.
+"""
+
+import math
+from collections.abc import Iterator, Mapping
+from itertools import combinations
+from typing import NamedTuple
+
+from tests.conservation.options import TTL_MS_MIN, Options
+from tests.conservation.routing import Topology
+from tests.conservation.steps import (
+    ACKED,
+    DEAD_LETTERED,
+    MERGED,
+    REDRIVEN,
+    REMOVED,
+    Deaths,
+    Listing,
+    Published,
+    Purge,
+    Redrive,
+    Step,
+)
+
+DEATHS_MAX = 32
+NEW = "new"  # The state of a copy that has entered its queue in the present step.
+_READY = ("ready", "blocked")
+_BY_CONSUMER = ("discarded", "delivery_limit")
+
+
+class Copy(NamedTuple):
+    """A message in one queue."""
+
+    queue: str
+    id: int
+    message: Published
+    key: str  # The routing key that it keeps as a dead letter.
+    expires_ms: float
+    deaths: Deaths | None = ()  # None after a redrive, about whose history the manual is silent.
+    state: str = NEW
+    attempts: int = 0  # The deliveries that may have failed.
+    lease: tuple[bytes, int] = (b"", 0)  # Its last consumer, and the earliest end of that lease.
+    causes: tuple[str, ...] = ()  # The reasons that it may have been parked for.
+    late_ms: int = 0  # How long after its delay it became ready. Its TTL may have started that much later.
+    has_lapsed: bool = False  # Its TTL had passed before the clock jumped back.
+    hops: int = 0  # Its moves in the present step.
+
+    def __str__(self) -> str:
+        return f"{self.state} in {self.queue} (key {self.key!r}, expires {self.expires_ms}, deaths {self.deaths})"
+
+
+class Exit(NamedTuple):
+    """One way to leave a queue."""
+
+    queue: str
+    counter: str
+    reason: str = ""
+    arrivals: tuple[Copy, ...] = ()
+
+
+class World(NamedTuple):
+    """The topology and the queues between two steps."""
+
+    topology: Topology
+    queues: Mapping[str, Listing]
+
+
+def dead_letter_targets(copy: Copy, options: Options, topology: Topology) -> tuple[frozenset[str], str]:
+    """Return the queues that a dead letter is routed to, and its routing key (dead-letters.md)."""
+    if options.dead_letter_exchange is None:
+        return topology.queues & {options.dead_letter_queue}, copy.key
+    key = options.dead_letter_routing_key or copy.key
+    targets = topology.route(options.dead_letter_exchange, key)
+    if not options.dead_letter_exchange and (options.is_from_amqp or not targets):  # The key may name a queue.
+        targets |= topology.queues & {key}
+    return targets, key
+
+
+def expiry_ms(message: Published, options: Options) -> float:
+    """Return when a published message expires. The shorter TTL applies, and starts after the delay (ttl.md)."""
+    return message.ready_ms + min(max(message.ttl_ms, TTL_MS_MIN), options.message_ttl_ms)
+
+
+def usage(listing: Listing) -> tuple[int, int]:
+    """Return the messages and the bytes that count toward the limits of a queue (overflow.md)."""
+    excluded = "leased" if listing.options.limits_exclude_unacked else ""
+    sizes = [each.size for each in listing.messages if each.state != excluded]
+    return len(sizes), sum(sizes)
+
+
+def _selects(request: Purge | Redrive, copy: Copy) -> bool:
+    return request.queue == copy.queue and copy.state != NEW and (not request.ids or copy.id in request.ids)
+
+
+def _with_death(deaths: Deaths, queue: str, reason: str) -> Deaths:
+    count = sum(each[2] for each in deaths if each[:2] == (queue, reason))
+    return ((queue, reason, count + 1), *(each for each in deaths if each[:2] != (queue, reason)))[:DEATHS_MAX]
+
+
+def _left_unasked(deaths: Deaths) -> Iterator[str]:
+    """Yield the queues that a message has left since a consumer last failed on it. It does not return to them."""
+    for queue, reason, _ in deaths:
+        if reason in _BY_CONSUMER:
+            return
+        yield queue
+
+
+class Rules:
+    """What one step allows."""
+
+    def __init__(self, step: Step, before: World, after: World, held: Mapping[str, Mapping[int, Copy]]) -> None:
+        """`held` has the copies before the step by queue and id, in the order of each queue."""
+        self._step, self._before, self._after, self._held = step, before, after, held
+        self._largest = max((each.size for each in step.published), default=0)
+        self._survivors: dict[str, dict[int, int]] = {}
+        self._crowded: dict[str, bool] = {}
+        self.ended: dict[str, str] = {}  # The queues that the step deleted: "asked", "consumers" or "idle".
+
+    def options(self, queue: str) -> Options:
+        return (self._after.queues.get(queue) or self._before.queues[queue]).options
+
+    # --- entering ---
+    def publish(self, message: Published) -> list[Copy]:
+        """Return the copies of a confirmed message (routing.md)."""
+        queues = sorted(self._before.topology.route(message.exchange, message.key) - message.skipped_by)
+        return [Copy(each, message.id, message, message.key, expiry_ms(message, self.options(each))) for each in queues]
+
+    def _move(self, copy: Copy, queue: str, key: str, deaths: Deaths | None) -> Copy:
+        expires_ms = self._step.now_ms + self.options(queue).message_ttl_ms
+        return Copy(queue, copy.id, copy.message, key, expires_ms, deaths, hops=copy.hops + 1)
+
+    # --- leaving ---
+    def exits(self, copy: Copy) -> Iterator[Exit]:
+        """Yield each way in which this copy may have left its queue."""
+        step, queue = self._step, copy.queue
+        if (queue, copy.id) in step.acked:
+            yield Exit(queue, ACKED)
+        purge, redrive = step.purge, step.redrive
+        if purge and _selects(purge, copy) and (copy.state != "leased" or purge.includes_leased):
+            yield Exit(queue, REMOVED, "purged")
+        if redrive and _selects(redrive, copy) and copy.state in _READY:
+            target = redrive.target or self.options(queue).source or (copy.deaths[0][0] if copy.deaths else "")
+            if target in self._after.queues:
+                yield Exit(queue, REDRIVEN, arrivals=(self._move(copy, target, copy.message.key, None),))
+        if queue in self.ended and not self._is_owed(copy):
+            yield Exit(queue, REMOVED, "queue_deleted")
+        if self._may_merge(copy):
+            yield Exit(queue, MERGED)
+        for reason in copy.causes or self.causes(copy):
+            yield from self.dead_letter(copy, reason)
+
+    def _may_merge(self, copy: Copy) -> bool:
+        """Return whether a copy has been redriven, or moved to its own DLQ, and meets itself (dead-letters.md)."""
+        if copy.state != NEW or not copy.hops:
+            return False
+        if copy.deaths is not None and self.options(copy.deaths[0][0]).dead_letter_queue != copy.queue:
+            return False
+        listings = (world.queues.get(copy.queue) for world in (self._before, self._after))
+        return any(each.message == copy.message.id for one in listings if one for each in one.messages)
+
+    def _is_owed(self, copy: Copy) -> bool:
+        """Return whether a copy is due at a dead-letter target, and must outlive its queue (temporary-queues.md)."""
+        is_overdue = copy.expires_ms + copy.late_ms <= self._step.now_ms and copy.state not in ("leased", "scheduled")
+        is_due = is_overdue or copy.state == "parked"
+        why, options = self.ended[copy.queue], self.options(copy.queue)
+        if why == "asked" or not (is_due and options.has_target):
+            return False
+        if why == "idle":
+            return True
+        # A queue that ends with its consumers takes along what is parked, and what waits behind that.
+        if any(each.state == "parked" for each in self._held[copy.queue].values()):
+            return False
+        routes = [
+            dead_letter_targets(each, options, self._after.topology)[0] for each in self._held[copy.queue].values()
+        ]
+        return all(targets and not any(map(self.was_full, targets)) for targets in routes) and copy.state != NEW
+
+    def causes(self, copy: Copy) -> Iterator[str]:
+        """Yield the reasons for which this copy may have become a dead letter (dead-letters.md)."""
+        step, options, place = self._step, self.options(copy.queue), (copy.queue, copy.id)
+        deliveries = len(step.delivered.get(place, ()))
+        if (deliveries and copy.hops <= deliveries) or copy.state != NEW:
+            if place in step.rejected:
+                yield "discarded"
+            consumer, lease_end_ms = copy.lease
+            is_released = consumer in step.closed and step.uptime_ms < lease_end_ms and not deliveries
+            may_time_out = (copy.state == "leased" or deliveries) and options.has_target and not is_released
+            if copy.attempts + deliveries >= options.max_attempts and (place in step.nacked or may_time_out):
+                yield "delivery_limit"
+        if (copy.expires_ms <= step.now_ms or copy.has_lapsed) and not self._stays_leased(copy):
+            yield "expired"
+        elif not options.max_messages and options.overflow == "drop_oldest" and copy.state != NEW:
+            yield "expired"  # It has waited briefly for a consumer (overflow.md).
+        if options.overflow == "drop_oldest" and not step.redrive and self._may_drop(copy):
+            yield "overflow"
+
+    def _stays_leased(self, copy: Copy) -> bool:
+        """Return whether nothing in this step can have ended the lease of a copy, which then does not expire."""
+        step = self._step
+        is_running = copy.state == "leased" and step.uptime_ms < copy.lease[1]
+        return is_running and bool(step.published or step.purge or step.redrive)
+
+    def dead_letter(self, copy: Copy, reason: str) -> Iterator[Exit]:
+        """Yield where a dead letter goes. The step may have changed options or routes before or after it went."""
+        worlds = [world for world in (self._before, self._after) if copy.queue in world.queues]
+        for way in dict.fromkeys(filter(None, (self._dead_letter_in(world, copy, reason) for world in worlds))):
+            yield way
+            missable = [each for each in way.arrivals if self._may_miss(each.queue)]
+            for size in range(1, min(len(missable), len(way.arrivals) - 1) + 1):
+                for missed in combinations(missable, size):
+                    yield way._replace(arrivals=tuple(each for each in way.arrivals if each not in missed))
+
+    def _may_miss(self, queue: str) -> bool:
+        """Return whether a queue may miss a dead letter that another one takes."""
+        options = self.options(queue)
+        return (options.exclusive or options.auto_delete) and options.overflow == "skip" and self.was_full(queue)
+
+    def _dead_letter_in(self, world: World, copy: Copy, reason: str) -> Exit | None:
+        options = world.queues[copy.queue].options
+        if not options.has_target:
+            return Exit(copy.queue, REMOVED, reason)
+        targets, key = dead_letter_targets(copy, options, world.topology)
+        if not targets:
+            return Exit(copy.queue, REMOVED, "unroutable") if options.drop_unroutable_dead_letters else None
+        deaths = _with_death(copy.deaths or (), copy.queue, reason)
+        targets = targets.difference(_left_unasked(deaths))
+        if not targets:
+            return Exit(copy.queue, REMOVED, "cycle")
+        arrivals = tuple(self._move(copy, each, key, deaths) for each in sorted(targets))
+        return Exit(copy.queue, DEAD_LETTERED, reason, arrivals)
+
+    # --- full queues (overflow.md) ---
+    def was_full(self, queue: str) -> bool:
+        """Return whether a queue can have lacked room at some moment of the step."""
+        if queue not in self._crowded:
+            self._crowded[queue] = queue not in self._after.queues or self._exceeds_limits(queue)
+        return self._crowded[queue]
+
+    def _exceeds_limits(self, queue: str) -> bool:
+        step, listing = self._step, self._after.queues[queue]
+        messages, size = usage(listing)
+        largest = max((each.size for one in self._before.queues.values() for each in one.messages), default=0)
+        largest = max(largest, self._largest)
+        # These may have made room afterwards.
+        ids = {id_ for name, id_ in (*step.acked, *step.nacked, *step.rejected, *step.delivered) if name == queue}
+        left = {each.id for each in listing.messages}
+        for copy in self._held.get(queue, {}).values():
+            if copy.id not in left and (copy.state in ("leased", "parked") or copy.expires_ms <= step.now_ms):
+                ids.add(copy.id)
+        options = listing.options
+        return messages + len(ids) >= options.max_messages or size + (len(ids) + 1) * largest > options.max_bytes
+
+    def _may_drop(self, copy: Copy) -> bool:
+        """Return whether a full queue may drop this copy: it is ready, and none that stayed ranks before it."""
+        step = self._step
+        if copy.state not in (*_READY, NEW) and step.published:  # In other steps, it may have become ready first.
+            return False
+        if not copy.deaths and copy.message.ready_ms > step.now_ms and copy.state in (NEW, "scheduled"):
+            return False
+        if not self.was_full(copy.queue):
+            return False
+        level, oldest = self._level(copy), self._oldest_survivors(copy.queue)
+        order = list(self._held[copy.queue]).index(copy.id) if copy.state in _READY else math.inf
+        if copy.state not in (*_READY, NEW):
+            order = -1
+        return not any((each, first) < (level, order) for each, first in oldest.items())
+
+    def _level(self, copy: Copy) -> int:
+        return min(copy.message.priority, self.options(copy.queue).max_priority)
+
+    def _oldest_survivors(self, queue: str) -> dict[int, int]:
+        """Return, by priority level, the place of the oldest message that was ready before and after the step."""
+        if queue not in self._survivors:
+            listed = self._after.queues[queue].messages if queue in self._after.queues else ()
+            ready = {(each.id, each.deaths) for each in listed if each.state in _READY}
+            oldest = self._survivors[queue] = {}
+            for order, copy in enumerate(self._held.get(queue, {}).values()):
+                if copy.state in _READY and (copy.id, copy.deaths) in ready:
+                    oldest.setdefault(self._level(copy), order)
+        return self._survivors[queue]

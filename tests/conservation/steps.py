@@ -1,0 +1,85 @@
+"""What the checker is told: for each step of the broker, what users asked for, and what the queues show afterwards."""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from tests.conservation.options import Options
+from tests.conservation.routing import Topology
+
+Place = tuple[str, int]  # A queue and a message id.
+Deaths = tuple[tuple[str, str, int], ...]  # `dead_letter.deaths`: queue, reason and count, the latest first.
+Tally = Counter[tuple[str, str]]  # Messages that left a queue, by counter and reason.
+MERGED = "merged"  # No counter has it, because the queue has the message all the same.
+REMOVED, DEAD_LETTERED, REDRIVEN, ACKED = "removed", "dead-lettered", "redriven", "acked"
+
+
+class Published(NamedTuple):
+    """A message, and what its publisher was told."""
+
+    id: int
+    exchange: str
+    key: str
+    size: int
+    ready_ms: int  # After its delay.
+    ttl_ms: float
+    priority: int
+    is_unroutable: bool = False
+    skipped_by: frozenset[str] = frozenset()
+
+
+class Listed(NamedTuple):
+    """A message as `queues peek` shows it."""
+
+    id: int
+    message: int  # The id that it was published with. The second copy in a queue has another one.
+    state: str
+    size: int
+    deaths: Deaths
+
+
+class Listing(NamedTuple):
+    """A queue as `queues show` and `queues peek` show it."""
+
+    options: Options
+    messages: tuple[Listed, ...]  # In the order of the queue.
+    consumers: int
+    counted: Tally
+
+
+class Purge(NamedTuple):
+    queue: str
+    ids: frozenset[int]  # Empty for all.
+    includes_leased: bool
+    purged: int
+
+
+class Redrive(NamedTuple):
+    queue: str
+    target: str  # Empty for the source queue.
+    ids: frozenset[int]  # Empty for any.
+    moved: int
+
+
+@dataclass
+class Step:
+    """One atomic step. It has only the requests that succeeded; their order within the step is unknown."""
+
+    name: str
+    now_ms: int  # Delays and TTLs follow this clock, which may jump.
+    uptime_ms: int  # Leases and idle times follow this one.
+    queues: Mapping[str, Listing]  # A queue that has not changed has the same object as in the step before.
+    is_idle: bool  # The broker has nothing left to do for now.
+    published: list[Published] = field(default_factory=list)
+    delivered: dict[Place, list[tuple[bytes, int]]] = field(default_factory=dict)  # The consumer and its lease time.
+    acked: set[Place] = field(default_factory=set)
+    nacked: set[Place] = field(default_factory=set)
+    rejected: set[Place] = field(default_factory=set)
+    closed: set[bytes] = field(default_factory=set)  # Consumers that ended in an orderly way.
+    used: set[str] = field(default_factory=set)  # Queues that were fetched from or declared.
+    subscribed: set[str] = field(default_factory=set)
+    deleted: set[str] = field(default_factory=set)
+    purge: Purge | None = None
+    redrive: Redrive | None = None
+    changes: list[Callable[[Topology], Topology]] = field(default_factory=list)
