@@ -88,7 +88,7 @@ async def test_the_blocking_client_declares_and_changes_a_queue(api: Api) -> Non
 async def test_invalid_options_and_combinations_are_named_and_create_nothing(api: Api, broker: sybline.Broker) -> None:
     cases: list[tuple[dict[str, Any], str]] = [
         ({"message_ttl_ms": 49}, "message_ttl_ms must be 0, or milliseconds from 50 to"),
-        ({"max_priority": 32}, "max_priority must be a whole number from 0 to 31, not 32"),
+        ({"max_priority": 256}, "max_priority must be a whole number from 0 to 255, not 256"),
         ({"overflow": "drop"}, "overflow must be reject, skip or drop_oldest, not 'drop'"),
         ({"exclusive": 1}, "exclusive must be true or false"),
         ({"dead_letter_exchange": "a/b"}, "dead_letter_exchange must not contain '/'"),
@@ -265,3 +265,21 @@ async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker,
         assert status != 0
         assert expected in text
     assert api.log.machine.queue_names() == ["q"]
+
+
+async def test_a_length_limit_of_0_survives_a_change_and_an_export(
+    broker: sybline.Broker, typed: Typed, tmp_path: Path
+) -> None:
+    await broker.create_queue("q", max_messages=0, limits_exclude_unacked=True, overflow="drop_oldest")
+    await broker.update_queue("q", max_bytes=100)
+    options = (await broker.queue_info("q")).options
+    assert (options.max_messages, options.max_bytes) == (0, 100)
+    assert " 0 messages, 100 B" in (await typed("queues show q"))[1]
+    file = tmp_path / "definitions.yaml"
+    file.write_text((await typed("definitions export"))[1])
+    for change in (broker.update_queue("q", max_messages=5), broker.delete_queue("q")):
+        await change
+        assert (await typed(f"definitions apply {file}"))[0] == 0
+        assert (await broker.queue_info("q")).options == options
+    file.write_text("queues: {other: {max_messages: 0}}")
+    assert (await typed(f"definitions apply {file}"))[0] != 0

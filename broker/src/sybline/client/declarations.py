@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from sybline import limits
 from sybline.client.errors import BrokerError
-from sybline.queue_options import QueueOptions, check_dead_letter_queue
+from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
 
 _ORIGINAL_OPTIONS: Final = frozenset({"max_messages", "max_attempts"})  # those that the original API has
@@ -76,10 +76,20 @@ async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_
 
 async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOptions) -> queues_pb2.Queue:
     """Change the specified limits of a queue and return it. UpdateQueue replaces all, so it gets the others too."""
-    merged = options.with_defaults(QueueOptions.from_limits(queue.limits))
-    request = queues_pb2.UpdateQueueRequest(name=queue.name, limits=merged.to_limits())
-    changed: queues_pb2.Queue = (await call("Queues.UpdateQueue", request)).queue
+    merged = options.with_defaults(QueueOptions.from_queue(queue))
+    changed: queues_pb2.Queue
+    if merged.keeps_nothing:
+        changed = (await call("Queues.ConfigureQueue", plan_zero_length(queue.name, merged))).queue
+    else:
+        request = queues_pb2.UpdateQueueRequest(name=queue.name, limits=merged.to_limits())
+        changed = (await call("Queues.UpdateQueue", request)).queue
     return changed
+
+
+def plan_zero_length(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:
+    """Return the request that sets limits with `max_messages=0`, which UpdateQueue would take for the default."""
+    chosen: dict[str, Any] = {each.name: getattr(options, each.name) for each in LIMITS}
+    return queues_pb2.ConfigureQueueRequest(name=name, options=chosen | {"limits_exclude_unacked": True})
 
 
 async def _create(call: _Call, name: str, key: str, options: QueueOptions, *, dead_letters: bool) -> None:

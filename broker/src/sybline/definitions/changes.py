@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import cache
 
 from sybline import limits
+from sybline.client.declarations import plan_zero_length
 from sybline.definitions.exchanges import change_bindings, change_exchanges, check_destinations, delete_exchanges
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
@@ -262,7 +263,10 @@ def _change_queue(name: str, has: Definition, queue: Definition) -> Iterator[Cha
         )
     yield from _change_access(name, has, queue)  # before a new routing key brings messages
     old, new = ({key: str(each[key]) for key in LIMIT_KEYS if each.get(key)} for each in (has, queue))
-    if differences := _show_differences(old, new):
+    differences, options = _show_differences(old, new), QueueOptions.from_keys(queue)
+    if differences and options.keeps_nothing:  # UpdateQueue would take the 0 for the default.
+        yield Change(f"limits of queue {name}", "Queues.ConfigureQueue", plan_zero_length(name, options), differences)
+    elif differences:
         update = pb.UpdateQueueRequest(name=name, limits=_build_limits(queue))
         yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
     yield from _change_policy(name, has, queue)

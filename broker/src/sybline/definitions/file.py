@@ -217,6 +217,8 @@ def _read_option(field: QueueField, entry: _Entry) -> Any:
     if isinstance(field, Duration) and isinstance(entry.value, str) and _parse_integer(entry.value) is None:
         if (value := parse_duration_ms(entry.value)) is None:
             raise entry.wrong_type("a whole number of milliseconds, or a duration such as 30s")
+    elif field.name == "max_messages" and _parse_integer(entry.value) == 0:
+        return 0  # It is valid only in a combination, which `_read_queue` checks.
     elif isinstance(field, Number):
         value = entry.as_number(0 if field.zero else field.minimum, field.maximum)
     else:

@@ -76,8 +76,9 @@ def describe_queue(queue: pb.Queue) -> str:
 
 
 def _describe_limits(queue: pb.Queue) -> str:
-    values = ((each.unit, getattr(queue.limits, each.key)) for each in LIMITS)
-    return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in values if value)
+    values = ((each, getattr(queue.limits, each.key)) for each in LIMITS)
+    limited = ((each.unit, value) for each, value in values if value or not each.zero)
+    return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in limited)
 
 
 def _describe_policy(queue: pb.Queue) -> str:
