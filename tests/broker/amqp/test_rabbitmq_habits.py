@@ -4,8 +4,10 @@ import pytest
 
 from sybline import limits
 from sybline.amqp import connection
+from sybline.state_machine.commands import DeclareQueue
+from sybline.state_machine.versions import needed_by
 from tests.amqp_suites.differential import frames
-from tests.broker.amqp.steps import counts, ending, fill, pass_time, settle, take, until, with_queue
+from tests.broker.amqp.steps import counts, ending, fill, pass_time, proposed, settle, take, until, with_queue
 from tests.support.amqp import CLOSE_FIELDS, END, Amqp, method_frame
 
 
@@ -156,3 +158,16 @@ async def test_a_user_who_may_not_bind_repeats_a_binding_with_any_arguments(memb
     channel = await member.channel("worker")
     await channel.call("queue.bind", **binding, arguments={"module": "audit"})
     assert ending(await channel.ask("queue.bind", **binding | {"routing_key": "new"})) == ("channel", 403)
+
+
+async def test_an_empty_dead_letter_key_replaces_that_of_the_message(member: Amqp) -> None:
+    arguments = {"x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": ""}
+    channel = await with_queue(member, b"1", arguments=arguments)
+    await fill(channel, "dead")
+    await channel.call("queue.bind", queue="dead", exchange="amq.direct", routing_key="")
+    channel.send(
+        "basic.reject", delivery_tag=(await channel.call("basic.get", queue="q"))["delivery_tag"], requeue=False
+    )
+    letter = await channel.call("basic.get", queue="dead")
+    assert (letter.name, letter["exchange"], letter["routing_key"]) == ("basic.getok", "amq.direct", "")
+    assert needed_by(proposed(member, DeclareQueue)[0]) == 4

@@ -94,6 +94,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
         ({"dead_letter_exchange": "a/b"}, "dead_letter_exchange must not contain '/'"),
         ({"dead_letter_routing_key": "a\tb"}, "dead_letter_routing_key must not contain control"),
         ({"dead_letter_exchange": "x", "dead_letters": True}, "dead_letter_exchange cannot be set on a queue that has"),
+        ({"empty_dead_letter_routing_key": True}, "empty_dead_letter_routing_key needs dead_letter_exchange"),
         ({"auto_delete": True, "overflow": "reject"}, "overflow must be skip or drop_oldest"),
         ({"retry_delay_ms": "2h", "retry_delay_max_ms": "1h"}, "retry_delay_max_ms must be at least retry_delay_ms"),
     ]

@@ -30,6 +30,7 @@ from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 
 # As in RabbitMQ, only the alarms for disk and memory limit a queue that is declared without limits.
 _UNLIMITED: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
+_EMPTY_KEY_SINCE: Final = 4  # A state version.
 _REPLY_PREFIXES: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
@@ -100,6 +101,8 @@ class QueueMethods:
         with checking_arguments(self._client.describe("queue", name)):
             options = arguments.queue_options(method.arguments)
         check_dead_letter_target(options.dead_letter_exchange, options.dead_letter_routing_key)
+        if self._machine().version < _EMPTY_KEY_SINCE:  # Release 0.3.0 accepts the empty key, and keeps the message's.
+            options = replace(options, empty_dead_letter_routing_key=None)
         return replace(options, exclusive=method.exclusive, auto_delete=method.auto_delete)
 
     def _build_declaration(self, name: str, method: methods.QueueDeclare) -> commands.DeclareQueue:
@@ -157,7 +160,7 @@ class QueueMethods:
         else:  # An administrator has created it, and its other options are like a policy in RabbitMQ.
             overflow = options.overflow if "x-overflow" in method.arguments else None
             options = replace(options, limits_exclude_unacked=None, drop_unroutable_dead_letters=None)
-            specified = replace(options, overflow=overflow).specified()
+            specified = replace(options, overflow=overflow, empty_dead_letter_routing_key=None).specified()
             check_equivalent(subject, specified, read_options(queue).specified())
 
     # --- bindings ---

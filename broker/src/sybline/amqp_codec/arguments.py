@@ -159,6 +159,7 @@ def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
     return {
         "dead_letter_exchange": exchange,
         "dead_letter_routing_key": routing_key or None,
+        "empty_dead_letter_routing_key": (routing_key == "" and exchange != BY_QUEUE_NAME) or None,
         "drop_unroutable_dead_letters": strategy != "at-least-once",
     }
 

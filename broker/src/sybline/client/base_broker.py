@@ -244,6 +244,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             retry_jitter_percent (int): Each backoff is longer by up to this many percent. Default: 20.
             dead_letter_exchange (str): The exchange that receives dead letters, in place of `dead_letters`.
             dead_letter_routing_key (str): The routing key of dead letters. Default: they keep theirs.
+            empty_dead_letter_routing_key (bool): Give dead letters the empty routing key.
             drop_unroutable_dead_letters (bool): Drop dead letters that reach no queue, instead of parking them.
             single_active_consumer (bool): Deliver only to the oldest consumer, until it ends.
             exclusive (bool): Allow one consumer, of this user, and delete the queue when it ends.

@@ -28,7 +28,7 @@ def find_warnings(
     fate = f"so dead letters are {'deleted' if options.drop_unroutable_dead_letters else 'parked'} until"
     if exchange and exchange != BY_QUEUE_NAME and exchange not in PREDECLARED and not has_exchange(exchange):
         yield f"the dead-letter exchange {exchange} does not exist, {fate} it does"
-    elif key and not has_route(exchange, key):
-        yield f"the dead-letter routing key {key} reaches no queue, {fate} it does"
+    elif (key or options.empty_dead_letter_routing_key) and not has_route(exchange, key):
+        yield f"the dead-letter routing key {key or repr(key)} reaches no queue, {fate} it does"
     elif options.drop_unroutable_dead_letters and not (exchange or key):
         yield "drop_unroutable_dead_letters has no effect without a dead-letter exchange or routing key"

@@ -19,6 +19,9 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
     for name in ("dead_letter_exchange", "dead_letter_routing_key"):
         if dead_letters and getattr(options, name):
             raise InvalidOption(name, f"{name} cannot be set on a queue that has its own dead-letter queue")
+    if options.empty_dead_letter_routing_key and (options.dead_letter_routing_key or not options.dead_letter_exchange):
+        text = "empty_dead_letter_routing_key needs dead_letter_exchange, and no dead_letter_routing_key"
+        raise InvalidOption("empty_dead_letter_routing_key", text)
     if options.overflow == "reject" and options.ends_with_consumers:
         text = "overflow must be skip or drop_oldest on an exclusive or auto-delete queue, not reject"
         raise InvalidOption("overflow", text)

@@ -146,6 +146,12 @@ class QueueOptions:
             "without a dead-letter exchange, they go to the queues bound to this key",
         )
     )
+    empty_dead_letter_routing_key: bool | None = _option(
+        Flag(
+            label="Empty dead-letter routing key",
+            description="dead letters go to the dead-letter exchange with the empty routing key, instead of their own",
+        )
+    )
     drop_unroutable_dead_letters: bool | None = _option(
         Flag(
             label="Drop unroutable dead letters",
@@ -328,6 +334,7 @@ class QueueKeywords(TypedDict, total=False):
     retry_jitter_percent: int | None
     dead_letter_exchange: str | None
     dead_letter_routing_key: str | None
+    empty_dead_letter_routing_key: bool | None
     drop_unroutable_dead_letters: bool | None
     single_active_consumer: bool | None
     exclusive: bool | None

@@ -18,13 +18,14 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     retry_factor: int = 2
     retry_jitter_percent: int = 20
     dead_letter_exchange: str = ""
-    dead_letter_routing_key: str = ""  # If it is empty, a dead letter keeps its routing key.
+    dead_letter_routing_key: str = ""  # If it is empty, see `keeps_routing_keys`.
     single_active_consumer: bool = False
     exclusive: bool = False
     auto_delete: bool = False
     expires_ms: int = 0
     limits_exclude_unacked: bool = False
     drop_unroutable_dead_letters: bool = False
+    empty_dead_letter_routing_key: bool = False  # From state version 4 on.
 
     @property
     def routes_dead_letters(self) -> bool:
@@ -34,7 +35,9 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     @property
     def keeps_routing_keys(self) -> bool:
         """Return whether dead letters go to an exchange with the routing key that they came with (D-8)."""
-        return bool(self.dead_letter_exchange) and not self.dead_letter_routing_key
+        return bool(self.dead_letter_exchange) and not (
+            self.dead_letter_routing_key or self.empty_dead_letter_routing_key
+        )
 
     @property
     def may_miss_dead_letters(self) -> bool:

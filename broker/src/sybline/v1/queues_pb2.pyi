@@ -104,7 +104,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -123,6 +123,7 @@ class QueueOptions(_message.Message):
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_EXCLUDE_UNACKED_FIELD_NUMBER: _ClassVar[int]
     DROP_UNROUTABLE_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_DEAD_LETTER_ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -141,7 +142,8 @@ class QueueOptions(_message.Message):
     expires_ms: int
     limits_exclude_unacked: bool
     drop_unroutable_dead_letters: bool
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ...) -> None: ...
+    empty_dead_letter_routing_key: bool
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")

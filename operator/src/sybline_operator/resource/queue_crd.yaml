@@ -156,6 +156,9 @@ spec:
                   type: string
                   maxLength: 255
                   pattern: *name
+                emptyDeadLetterRoutingKey:
+                  description: Sends dead letters to deadLetterExchange with the empty routing key, instead of their own.
+                  type: boolean
                 dropUnroutableDeadLetters:
                   description: >-
                     Drops a dead letter whose exchange or routing key leads to no queue. By default, it stays in this

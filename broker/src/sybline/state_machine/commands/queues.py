@@ -3,7 +3,7 @@
 from typing import ClassVar, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 
 _PRIORITY_MAX_BEFORE_V4 = 31
 
@@ -13,7 +13,8 @@ def _dead_letter_names(policy: QueuePolicy | None) -> tuple[str, ...]:
 
 
 def _options_since(size: int, policy: QueuePolicy | None) -> int:
-    return 4 if not size or (policy is not None and policy.max_priority > _PRIORITY_MAX_BEFORE_V4) else 1
+    policy = policy or DEFAULT_POLICY
+    return 4 if not size or policy.max_priority > _PRIORITY_MAX_BEFORE_V4 or policy.empty_dead_letter_routing_key else 1
 
 
 class DeclareQueue(Command, frozen=True, tag=16):

@@ -10,7 +10,7 @@ from sybline.state_machine.state import State
 
 def routing_key(state: State, queue: Queue, key: int) -> str | None:
     """Return the routing key with which a message goes to the dead-letter exchange, or None if only the log has it."""
-    if queue.policy.dead_letter_routing_key:
+    if queue.policy.dead_letter_routing_key or queue.policy.empty_dead_letter_routing_key:
         return queue.policy.dead_letter_routing_key
     own = queue.marks_of(key).routing_key
     if own is not None or state.version < 4 or key == END:  # END stands for a message that has yet to enter.
