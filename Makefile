@@ -126,10 +126,11 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
-test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1
+test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites
-	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) $(ONLY)
+	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
+	  $(if $(RELEASE),--release $(RELEASE)) $(if $(SEED),--seed $(SEED)) $(if $(N),--sequences $(N)) $(ONLY)
 
 fuzz-amqp: sync .venv-tools/.synced  ## fuzz the AMQP codec and whole connections, in build/fuzz; SECONDS=n for each (default 100), ONLY=codec or connection
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt

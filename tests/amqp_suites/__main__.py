@@ -5,18 +5,22 @@ the logs of the last run.
 """
 
 import argparse
+import secrets
 import shutil
 import signal
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from tests.amqp_suites import go_suite, outcomes, python_suites
+from tests.amqp_suites import brokers, go_suite, outcomes, python_suites
 from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
 from tests.amqp_suites.differential import comparing
 from tests.amqp_suites.outcomes import Outcomes, Selection
 from tests.amqp_suites.programs import suite as programs
+from tests.amqp_suites.sequences import suite as sequences
+from tests.support import releases
 
 SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "differential": comparing.run,
@@ -26,27 +30,39 @@ SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "aio-pika": python_suites.run_aio_pika,
     "programs": programs.run,
 }
+SEQUENCES = "sequences"  # This suite also takes a plan.
+NAMES = (SEQUENCES, *SUITES)
 
 
-def run(broker_name: str, suite: str, selection: Selection) -> Outcomes:
+def run(arguments: argparse.Namespace, suite: str, selection: Selection) -> Outcomes:
     """Run a suite against a broker of its own, so that it meets nothing that another suite has left behind."""
+    broker_name, start = arguments.broker, BROKERS[arguments.broker]
+    if broker_name == "sybline":
+        release = releases.installed(arguments.release) if arguments.release else releases.THIS
+        start = partial(brokers.sybline, members=1 if suite == SEQUENCES else 3, program=release.program)
+    plan = sequences.Plan(arguments.seed, arguments.sequences, arguments.seconds)
+    run_suite = partial(sequences.run, plan) if suite == SEQUENCES else SUITES[suite]
     print(f"=== {suite} on {broker_name}", flush=True)
     work_dir = BUILD / "work" / f"{broker_name}-{suite}"
     shutil.rmtree(work_dir, ignore_errors=True)
     work_dir.mkdir(parents=True)
-    with BROKERS[broker_name](work_dir / "broker") as broker:
-        return outcomes.record(broker_name, suite, selection, SUITES[suite](broker, work_dir, selection))
+    with start(work_dir / "broker") as broker:
+        return outcomes.record(broker_name, suite, selection, run_suite(broker, work_dir, selection))
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("only", nargs="*", help=f"some of: {' '.join(SUITES)}")
+    parser.add_argument("only", nargs="*", help=f"some of: {' '.join(NAMES)}")
     parser.add_argument("--broker", choices=BROKERS, default="sybline")
     parser.add_argument("-k", default="", metavar="EXPRESSION", help="only the tests that match, as in pytest")
     parser.add_argument("--failed", action="store_true", help="only the tests whose last run failed on either broker")
+    parser.add_argument("--release", metavar="COMMIT", help="run Sybline from this commit")
+    parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6), help="of the sequences")
+    parser.add_argument("--sequences", type=int, default=200, metavar="COUNT")
+    parser.add_argument("--seconds", type=float, help="begin no sequence after this time")
     arguments = parser.parse_intermixed_args()
-    if unknown := set(arguments.only) - set(SUITES):
-        parser.error(f"unknown: {' '.join(sorted(unknown))}; choose from: {' '.join(SUITES)}")
+    if unknown := set(arguments.only) - set(NAMES):
+        parser.error(f"unknown: {' '.join(sorted(unknown))}; choose from: {' '.join(NAMES)}")
     return arguments
 
 
@@ -54,12 +70,12 @@ def main() -> int:
     arguments = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the brokers are stopped
     summary, failed, ran = [], 0, 0
-    for suite in arguments.only or SUITES:
+    for suite in arguments.only or NAMES:
         selection = Selection(arguments.k, outcomes.last_failures(suite) if arguments.failed else None)
         if selection.ids is not None and not selection.ids:
             continue
         started = time.monotonic()
-        results = run(arguments.broker, suite, selection)
+        results = run(arguments, suite, selection)
         summary.append(f"{suite}: {outcomes.counts(results)} in {time.monotonic() - started:.0f} s")
         summary += [f"  FAILED {test}" for test in outcomes.failures(results)]
         failed += len(outcomes.failures(results))

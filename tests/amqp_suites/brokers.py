@@ -19,6 +19,8 @@ from tests.support.waiting import HANG_S, wait_for
 BUILD = ROOT / "build/amqp-suites"
 BIN = BUILD / "venv/bin"  # has the dependency group `amqp-suites`
 GUEST = "guest"  # user name and password; some suites cannot log in with others
+# One scheduler that never waits busily takes little CPU, and runs Erlang's processes in much the same order each time.
+_ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none +SDio 1 +SDcpu 1"
 
 
 class Broker(Protocol):
@@ -68,9 +70,11 @@ class RabbitMQ:
 
 
 @contextlib.contextmanager
-def sybline(directory: Path) -> Iterator[Sybline]:
+def sybline(directory: Path, *, members: int = 3, program: Path = SYBLINE) -> Iterator[Sybline]:
     """Run Sybline with its data and logs in `directory`."""
-    with Cluster(directory, amqp=True, settings=STEADY) as cluster:
+    with Cluster(directory, members=members, amqp=True, settings=STEADY) as cluster:
+        for member in cluster.members.values():
+            member.program = program
         leader = asyncio.run(cluster.start_and_wait())
         password = directory / "guest-password"
         password.write_text(GUEST)
@@ -91,7 +95,7 @@ def sybline(directory: Path) -> Iterator[Sybline]:
 def rabbitmq(directory: Path) -> Iterator[RabbitMQ]:
     """Run RabbitMQ with its data and logs in `directory`, after installing it if it is missing."""
     directory.mkdir(parents=True)
-    nodes = RabbitMQNodes(install_rabbitmq(print), size=1)
+    nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=_ERLANG_FLAGS)
     try:
         nodes.start_all(directory)
         asyncio.run(wait_for(nodes.all_listen, what="RabbitMQ listens", poll_s=0.2))

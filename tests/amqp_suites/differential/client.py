@@ -113,9 +113,11 @@ class Connection:
         virtual_host: str = "/",
         frame_max: int = FRAME_MAX,
         capabilities: dict[str, bool] = CAPABILITIES,
+        product: str = "probe",
     ) -> None:
         self._probe = probe
-        self._login = {"response": f"\0{GUEST}\0{password}", "client_properties": {"capabilities": capabilities}}
+        properties = {"capabilities": capabilities, "product": product}
+        self._login = {"response": f"\0{GUEST}\0{password}", "client_properties": properties}
         self._virtual_host = virtual_host
         self.frame_max = frame_max
         self.socket: socket.socket | None = None
@@ -273,10 +275,13 @@ class Channel:
 
     def content(self, body: bytes, properties: bytes = b"\0\0", chunk: int = 0) -> None:
         """Send the frames that follow a `basic.publish`."""
+        self.connection.write(self.encode_content(body, properties, chunk))
+
+    def encode_content(self, body: bytes, properties: bytes, chunk: int = 0) -> bytes:
         chunk = chunk or self.connection.frame_max - frames.FRAME_OVERHEAD
         data = [frames.frame(frames.HEADER, self.number, struct.pack(">HHQ", 60, 0, len(body)) + properties)]
         data += [frames.frame(frames.BODY, self.number, body[at : at + chunk]) for at in range(0, len(body), chunk)]
-        self.connection.write(b"".join(data))
+        return b"".join(data)
 
     def receive(self, count: int) -> list[Received]:
         """Wait for `count` events or errors, and a moment for more; write and return all that came."""

@@ -12,6 +12,7 @@ from tests.support.waiting import wall_clock_s
 METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
 FRAME_OVERHEAD = 8
 SHOWN_BYTES = 24
+SHOWN_CHARACTERS = 1_000
 RECENT_S = 3_600
 # pamqp refuses some names and values that a broker must answer to, so its checks are switched off.
 _METHODS = {
@@ -82,6 +83,8 @@ def _describe(value: Any) -> str:
         return f"{{{describe(dict(sorted(value.items())))}}}"
     if isinstance(value, list):
         return f"[{', '.join(map(_describe, value))}]"
+    if isinstance(value, str) and len(value) > SHOWN_CHARACTERS:
+        return _describe(value.encode())
     if isinstance(value, bytes) and len(value) > SHOWN_BYTES:
         return f"<{len(value)} bytes, {hashlib.sha256(value).hexdigest()[:8]}>"
     return "''" if value == "" else str(value)

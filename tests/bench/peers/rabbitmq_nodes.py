@@ -18,8 +18,9 @@ cluster_formation.target_cluster_size_hint = {size}
 class RabbitMQNodes(Processes):
     """Erlang's name server, which is the first process, and the nodes."""
 
-    def __init__(self, installed: Path, size: int) -> None:
+    def __init__(self, installed: Path, size: int, erlang_flags: str = "") -> None:
         super().__init__()
+        self._flags = f"-kernel inet_dist_use_interface {{127,0,0,1}} -start_epmd false {erlang_flags}"
         self._bin = installed / "bin"
         self._names = [f"m{number}" for number in range(1, size + 1)]
         self.ports: list[int] = []
@@ -64,7 +65,7 @@ class RabbitMQNodes(Processes):
             "RABBITMQ_MNESIA_BASE": str(directory / "data"),
             "RABBITMQ_LOG_BASE": str(directory / "logs"),
             "RABBITMQ_DIST_PORT": str(free_port()),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1} -start_epmd false",
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": self._flags,
             "RUNNING_UNDER_SYSTEMD": "true",  # no shell stays between this process and the node
         }
         self.start([self._bin / "rabbitmq-server"], directory / f"{name}.log", {**environment, **settings})

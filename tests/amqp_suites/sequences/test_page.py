@@ -1,0 +1,36 @@
+"""The page of differences has a row for each intended difference, and the limits as they are."""
+
+import re
+
+import pytest
+
+from sybline import limits
+from tests.amqp_suites.sequences.intended import BEHAVIOURS, REFUSALS
+from tests.support.cluster import ROOT
+
+ROWS = re.findall(r"^\| (.*) \|$", (ROOT / "docs/amqp-differences.md").read_text(), re.MULTILINE)
+LIMITS = {
+    "Queues": "QUEUES_MAX",
+    "Exchanges": "EXCHANGES_MAX",
+    "Bindings": "BINDINGS_MAX BINDINGS_PER_KEY_MAX QUEUES_PER_KEY_MAX BINDING_VARIANTS_MAX",
+    "Topic patterns": "ALL_TOPIC_PATTERNS_MAX TOPIC_PATTERNS_MAX TOPIC_WORDS_MAX",
+    "Steps to route": "ROUTE_STEPS_MAX",
+    "Nesting": "AMQP_TABLE_DEPTH_MAX",
+    "Entries in `x-death`": "DEATHS_MAX",
+    "Connections of a member": "AMQP_CONNECTIONS_DEFAULT AMQP_CONNECTIONS_MAX",
+    "Consumers |": "AMQP_CONSUMERS_MAX CONSUMERS_PER_QUEUE_MAX",
+    "Connections and consumers": "SESSIONS_MAX SESSIONS_PER_USER_MAX",
+    "Unacked messages": "AMQP_PREFETCH_MAX LEASED_PER_CONSUMER_MAX",
+    "Users": "USERS_MAX USER_NAME_BYTES_MAX",
+}
+
+
+def test_each_intended_difference_has_its_row() -> None:
+    assert [each.row for each in REFUSALS + BEHAVIOURS if not any(row.startswith(each.row) for row in ROWS)] == []
+
+
+@pytest.mark.parametrize("beginning", LIMITS)
+def test_a_row_has_its_limits(beginning: str) -> None:
+    (row,) = (each for each in ROWS if each.startswith(beginning))
+    numbers = {int(each.replace(",", "")) for each in re.findall(r"\d[\d,]*", row)}
+    assert {getattr(limits, name) for name in LIMITS[beginning].split()} <= numbers
