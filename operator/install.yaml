@@ -1325,7 +1325,7 @@ spec:
                   description: Highest priority level. Defaults to 0, which means no priorities. It cannot be changed.
                   type: integer
                   minimum: 0
-                  maximum: 31
+                  maximum: 255
                 retryDelay: &retryDelay
                   <<: *duration
                   description: Backoff after the first failed attempt, such as 5s; at most 30d. By default, there is none.

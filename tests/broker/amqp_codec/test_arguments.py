@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.amqp_codec import arguments
 from sybline.amqp_codec.fields import Timestamp
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.queue_options import FIELDS, QueueOptions
+from sybline.queue_options import QueueOptions
 
 DLX, DLK = "x-dead-letter-exchange", "x-dead-letter-routing-key"
 LIMITED = {"overflow": "drop_oldest", "limits_exclude_unacked": True}
@@ -94,9 +94,7 @@ def test_any_arguments_are_refused_or_give_options_within_their_ranges(values: d
     except ValueError as error:
         options, refusal = QueueOptions(), str(error)
     assert not refusal or any(f"invalid arg '{name}'" in refusal for name in values)
-    for field in FIELDS:
-        if (value := getattr(options, field.name)) is not None:
-            field.check(value)
+    options.check()
 
 
 def test_an_exchange_has_its_type_or_its_delayed_type() -> None:

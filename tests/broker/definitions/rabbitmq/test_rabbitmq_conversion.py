@@ -193,7 +193,7 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
 @pytest.mark.parametrize(
     ("sections", "item", "reason"),
     [
-        ({"queues": [{"name": "q", "arguments": {"x-max-priority": 255}}]}, "queue q", "x-max-priority"),
+        ({"queues": [{"name": "q", "arguments": {"x-max-priority": 256}}]}, "queue q", "x-max-priority"),
         ({"queues": [{"name": "q", "arguments": {"x-message-ttl": "5"}}]}, "queue q", "must be an integer"),
         ({"queues": [{"name": "q", "arguments": {"x-own": 1}}]}, "queue q", "x-own is left out"),
         ({"queues": [{"name": "q", "arguments": {"x-consumer-timeout": 9000}}]}, "queue q", "an hour"),
