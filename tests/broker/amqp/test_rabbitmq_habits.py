@@ -171,3 +171,11 @@ async def test_an_empty_dead_letter_key_replaces_that_of_the_message(member: Amq
     letter = await channel.call("basic.get", queue="dead")
     assert (letter.name, letter["exchange"], letter["routing_key"]) == ("basic.getok", "amq.direct", "")
     assert needed_by(proposed(member, DeclareQueue)[0]) == 4
+
+
+async def test_a_prefetch_for_each_consumer_lifts_that_of_the_channel(member: Amqp) -> None:
+    channel = await with_queue(member, b"1", b"2")
+    await channel.call("basic.qos", prefetch_count=1, global_=True)
+    await channel.call("basic.consume", queue="q")
+    await channel.call("basic.qos", prefetch_count=1)
+    assert [each.body for each in await take(channel, 2)] == [b"1", b"2"]

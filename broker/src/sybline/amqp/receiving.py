@@ -43,6 +43,7 @@ class ReceivingMethods:
             self._consumers.shared_prefetch.set_limit(method.prefetch_count)
             return methods.BasicQosOk()
         self._prefetch = method.prefetch_count
+        self._consumers.shared_prefetch.set_limit(0)  # As in RabbitMQ, a client that wants both sets that last.
         # Celery raises the prefetch for each task with a countdown, and kombu expects that to reach running consumers.
         if self._client.properties.get("product") == "py-amqp":
             for owner in self._consumers.active.values():
