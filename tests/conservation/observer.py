@@ -85,7 +85,8 @@ class Observer:
         known, self._listings = self._listings, {}
         for stats in machine.queue_stats():
             earlier = known.get(stats.name)
-            is_same = earlier is not None and earlier[0] == stats
+            consumers = machine.subscription_count(stats.name)
+            is_same = earlier is not None and earlier[0] == stats and earlier[1].consumers == consumers
             self._listings[stats.name] = earlier if earlier and is_same else (stats, self._list(machine, stats))
         return {name: listing for name, (_, listing) in self._listings.items()}
 

@@ -44,6 +44,7 @@ class Copy(NamedTuple):
     lease: tuple[bytes, int] = (b"", 0)  # Its last consumer, and the earliest end of that lease.
     causes: tuple[str, ...] = ()  # The reasons that it may have been parked for.
     late_ms: int = 0  # How long after its delay it became ready. Its TTL may have started that much later.
+    has_priority: bool = True  # False if it has moved on from a queue without priorities (priorities.md).
     has_lapsed: bool = False  # Its TTL had passed before the clock jumped back.
     hops: int = 0  # Its moves in the present step.
 
@@ -129,7 +130,10 @@ class Rules:
 
     def _move(self, copy: Copy, queue: str, key: str, deaths: Deaths | None) -> Copy:
         expires_ms = self._step.now_ms + self.options(queue).message_ttl_ms
-        return Copy(queue, copy.id, copy.message, key, expires_ms, deaths, hops=copy.hops + 1)
+        has_priority = copy.has_priority and self.options(copy.queue).max_priority > 0
+        return Copy(
+            queue, copy.id, copy.message, key, expires_ms, deaths, has_priority=has_priority, hops=copy.hops + 1
+        )
 
     # --- leaving ---
     def exits(self, copy: Copy) -> Iterator[Exit]:
@@ -261,7 +265,7 @@ class Rules:
             return False
         if not self.was_full(copy.queue):
             return False
-        level, oldest = self._level(copy), self._oldest_survivors(copy.queue)
+        level, oldest = self._level(copy) if copy.has_priority else 0, self._oldest_survivors(copy.queue)
         order = list(self._held[copy.queue]).index(copy.id) if copy.state in _READY else math.inf
         if copy.state not in (*_READY, NEW):
             order = -1
