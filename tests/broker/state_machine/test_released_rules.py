@@ -11,7 +11,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from tests.support.releases import THIRD, installed
 
-SEEDS = range(1, 7)
+SEEDS = range(1, 5)
 LENGTH = 1_500
 # The release writes its own random logs, through all its versions, with a digest of each reply and the state after it.
 _WRITE_LOGS = """

@@ -37,3 +37,17 @@ def test_a_dead_letter_keeps_its_priority_through_a_queue_without_levels() -> No
     urgent = publish(replicas, "wait", Marks(priority=5))
     replicas.tick(100)
     assert replicas.fetch(replicas.root, "work") == [urgent, ordinary]
+
+
+def test_a_queue_that_is_its_own_target_does_not_drop_the_messages_that_are_being_rejected() -> None:
+    replicas = Replicas()
+    policy = QueuePolicy(overflow="drop_oldest", dead_letter_routing_key="q", limits_exclude_unacked=True)
+    declare(replicas, "q", 1, policy)
+    expired = replicas.publish("q")
+    replicas.fetch(replicas.root, "q", lease_ms=100)
+    leased = replicas.publish("q")
+    replicas.fetch(replicas.root, "q")
+    replicas.tick(100)
+    replicas.discard(replicas.root, "q", expired + leased)
+    assert replicas.fetch(replicas.root, "q") == expired
+    assert replicas.stats("q").counters.removed == {"cycle": 1}

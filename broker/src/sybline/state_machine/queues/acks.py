@@ -83,11 +83,15 @@ class _Classification:
 
         def change() -> AnyReply:
             state, queue = self._state, self._queue
+            # A dead letter that returns to its full queue makes it drop ready messages, which must not be these.
+            for span in self.former if state.version >= 4 else ():
+                queue.take(span)
             for span in self.leased:
                 queue.end_lease(span)
                 leased(span)
             for span in self.former:
-                queue.take(span)
+                if state.version < 4:
+                    queue.take(span)
                 former(span)
             if not is_final:
                 state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
