@@ -45,7 +45,7 @@ class Messages:
         sizes = [message.size for message in new]
         if queue.policy.overflow == "skip" or queue.has_room(sizes):
             return True
-        if queue.policy.overflow == "reject" or queue.is_stuck:
+        if queue.policy.overflow == "reject" or (queue.is_stuck and queue.has_target):
             return False
         over, over_bytes = queue.excess(sizes)
         dropped: list[Message] = []

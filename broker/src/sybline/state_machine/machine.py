@@ -39,7 +39,13 @@ Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each ty
 
 # Those that may give a parked dead letter another route. The deletion of a queue does so too, whatever its cause.
 _ROUTING_COMMANDS = frozenset(
-    (commands.DeclareQueue, commands.Bind, commands.Unbind, *get_args(commands.ExchangeCommand))
+    (
+        commands.DeclareQueue,
+        commands.ConfigureQueue,
+        commands.Bind,
+        commands.Unbind,
+        *get_args(commands.ExchangeCommand),
+    )
 )
 
 

@@ -1,9 +1,14 @@
-"""Faults of the delivery features that the model has found."""
+"""Faults of the delivery features that the model or a review has found."""
+
+import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import DeclareQueue, Marks
+from sybline.state_machine.commands import CloseSession, ConfigureQueue, DeclareQueue, Marks, Subscribe
 from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.queues.deletion import RETIRED_PER_ENTRY_MAX
 from sybline.state_machine.replies import Done, Enqueued
+from tests.support import heavy_loads
+from tests.support.plain_log import PlainLog
 from tests.support.replicas import Replicas, check_live_bodies, frame
 
 
@@ -51,3 +56,52 @@ def test_a_queue_that_is_its_own_target_does_not_drop_the_messages_that_are_bein
     replicas.discard(replicas.root, "q", expired + leased)
     assert replicas.fetch(replicas.root, "q") == expired
     assert replicas.stats("q").counters.removed == {"cycle": 1}
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_the_consumers_of_a_temporary_queue_and_of_its_dead_letter_queue_lapse_together(version: int) -> None:
+    replicas = Replicas(version=version)
+    heavy_loads.declare(replicas, "q", dead_letter=True, auto_delete=True, overflow="skip")
+    for consumer, queue in (b"consumer", "q"), (b"observer", "q-dlq"):
+        assert replicas.apply(Subscribe(replicas.root, queue, consumer + heavy_loads.PROCESS, "", True)) == Done()
+    replicas.tick(limits.SUBSCRIPTION_MS)
+    assert not replicas.machine.queue_names()
+
+
+def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() -> None:
+    replicas = Replicas()
+    declare(replicas, "q", 2, QueuePolicy(overflow="drop_oldest", dead_letter_routing_key="nowhere"))
+    replicas.publish("q", 2)
+    replicas.discard(replicas.root, "q", replicas.fetch(replicas.root, "q", 1))
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 0, QueuePolicy(overflow="drop_oldest"))) == Done()
+    newest = replicas.publish("q")
+    assert replicas.fetch(replicas.root, "q") == newest
+    assert replicas.stats("q").parked == 1
+
+
+def test_a_dead_letter_moves_once_its_full_target_may_miss_it() -> None:
+    replicas = Replicas()
+    declare(replicas, "free", 9, QueuePolicy())
+    declare(replicas, "full", 1, QueuePolicy(overflow="drop_oldest", auto_delete=True))
+    declare(replicas, "source", 9, QueuePolicy(dead_letter_exchange="all"))
+    heavy_loads.fan_out(replicas, ["free", "full"])
+    replicas.publish("full")
+    replicas.fetch(replicas.root, "full")
+    letters = replicas.publish("source")
+    replicas.discard(replicas.root, "source", replicas.fetch(replicas.root, "source"))
+    assert replicas.stats("source").parked == 1
+    replicas.apply(ConfigureQueue(replicas.root, "full", 1, -1, 0, QueuePolicy(overflow="skip", auto_delete=True)))
+    replicas.tick()
+    assert replicas.fetch(replicas.root, "free") == letters
+
+
+def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> None:
+    log = PlainLog()
+    connection = heavy_loads.connect(log, "client")
+    last = heavy_loads.declare_many(log, RETIRED_PER_ENTRY_MAX + 1, by=connection, exclusive=True)[-1]
+    assert not log.machine.has_lost_owner(last)
+    log.apply(CloseSession(connection))
+    assert log.machine.has_lost_owner(last)
+    log.tick(1)
+    assert not log.machine.queue_names()
+    assert not log.machine.has_lost_owner(last)

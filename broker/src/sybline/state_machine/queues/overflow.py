@@ -94,10 +94,12 @@ def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) ->
         return True
     if queue.policy.overflow != "drop_oldest" or (drop := _plan_drop(state, queue, load, over, over_bytes)) is None:
         return False
+    if not queue.has_dead_letter_target:
+        return True
     if state.waits.is_stuck(queue.number):
         return False  # What it dropped would be parked, and free no room.
     # A dead letter looks no further than its target, so that it waits for the changes of only one queue.
-    return not queue.has_dead_letter_target or (is_move and state.version >= 4) or _can_dead_letter(state, queue, *drop)
+    return (is_move and state.version >= 4) or _can_dead_letter(state, queue, *drop)
 
 
 def takes_move(state: State, target: Queue, size_bytes: int) -> bool:

@@ -241,5 +241,6 @@ def _is_in_use(state: State, queue: Queue) -> bool:
 def _end_some(state: State, consumers: list[bytes], budget: int) -> int:
     """End subscriptions as far as the budget goes, and return what is left of it."""
     for consumer in consumers[:budget]:
-        _end(state, consumer)
+        if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
+            _end(state, consumer)
     return max(0, budget - len(consumers))
