@@ -370,6 +370,10 @@ class Model:
         kept = [message for message in ready if message.id not in ids]
         removed = len(ready) - len(kept)
         ready[:] = kept
+        parked = self.queues[name].parked
+        while self.version >= 4 and parked and parked[0].id in ids:
+            del parked[0]
+            removed += 1
         self._unpark()
         return removed
 

@@ -5,6 +5,7 @@ the work in a tick, the model makes that of the state machine. `queue_model.py` 
 """
 
 from dataclasses import replace
+from itertools import takewhile
 
 from sybline import limits
 from sybline.state_machine import commands as c
@@ -270,11 +271,14 @@ class Model(Messages):
 
     def _purge(self, queue: Queue, command: c.Purge) -> int:
         purged = [message for message in queue.messages if command.include_leased or message.state != LEASED]
-        if command.positions:
-            ids = [each.position + number for each in command.positions for number in range(each.count)]
-            purged = [message for message in queue.in_state(READY, SCHEDULED) if message.id in ids]
+        ids = [each.position + number for each in command.positions for number in range(each.count)]
+        first_parked = list(takewhile(lambda message: message.id in ids, queue.parked))
+        if ids:
+            purged = [message for message in queue.in_state(READY, SCHEDULED) if message.id in ids] + first_parked
         for message in purged:
             self.remove(queue, message, "purged")
+        if first_parked:
+            self.unpark(queue)
         if purged and not command.positions:
             self.watch(queue)
         self.room_made(queue)

@@ -3,13 +3,13 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import CloseSession, ConfigureQueue, DeclareQueue, Marks, Subscribe
+from sybline.state_machine.commands import CloseSession, ConfigureQueue, DeclareQueue, Marks, Purge, Subscribe
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.deletion import RETIRED_PER_ENTRY_MAX
-from sybline.state_machine.replies import Done, Enqueued
+from sybline.state_machine.replies import Done, Enqueued, Moved
 from tests.support import heavy_loads
 from tests.support.plain_log import PlainLog
-from tests.support.replicas import Replicas, check_live_bodies, frame
+from tests.support.replicas import Replicas, check_live_bodies, frame, ranges_of
 
 
 def declare(replicas: Replicas, name: str, size: int, policy: QueuePolicy) -> None:
@@ -105,3 +105,15 @@ def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> No
     log.tick(1)
     assert not log.machine.queue_names()
     assert not log.machine.has_lost_owner(last)
+
+
+@pytest.mark.parametrize(("version", "purged"), [(3, 0), (4, 1)])
+def test_a_purge_of_the_first_parked_message_releases_those_behind_it(version: int, purged: int) -> None:
+    replicas = Replicas(version=version)
+    replicas.declare("target", max_bytes=10)
+    declare(replicas, "source", 9, QueuePolicy(dead_letter_routing_key="target"))
+    too_large, others = replicas.publish("source", body=bytes(11)), replicas.publish("source", 2)
+    replicas.discard(replicas.root, "source", replicas.fetch(replicas.root, "source"))
+    assert replicas.apply(Purge(replicas.root, "source", positions=ranges_of(too_large))) == Moved(purged)
+    check_live_bodies(replicas.machine)
+    assert replicas.fetch(replicas.root, "target") == others * purged

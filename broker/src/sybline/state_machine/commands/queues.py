@@ -47,7 +47,7 @@ class Purge(Command, frozen=True, tag=18):
     caller: Caller
     queue: str
     include_leased: bool = False
-    positions: tuple[PositionRange, ...] = ()  # If set, purge only these messages, if they are ready or scheduled.
+    positions: tuple[PositionRange, ...] = ()  # If set, purge only these messages.
     fields_since: ClassVar = {"positions": 2}
 
 

@@ -3,7 +3,7 @@
 Every decision checks in the same order: session and permission, existence, limits.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from sybline import limits
 from sybline.state_machine.access import authorise
@@ -208,14 +208,31 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     return change
 
 
-def _purge_some(state: State, queue: Queue, positions: Iterable[PositionRange]) -> AnyReply:
+def _purge_some(state: State, queue: Queue, positions: Sequence[PositionRange]) -> AnyReply:
     removed = 0
     for span in peeking.waiting_at(queue, positions):
         queue.take(span)
         removal.remove(state, queue, span, removal.PURGED)
         removed += 1
+    if state.version >= 4:
+        removed += _purge_first_parked(state, queue, positions)
     dead_letters.room_made(state, queue)
     return Moved(removed)
+
+
+def _purge_first_parked(state: State, queue: Queue, positions: Iterable[PositionRange]) -> int:
+    """Remove the named dead letters that are first in line, and move those that they have held up."""
+    named = {each.position + number for each in positions for number in range(each.count)}
+    removed = 0
+    while queue.parked.messages and queue.moves.position((span := queue.parked.first().span).key) in named:
+        queue.take_parked(1)
+        span.count = 1
+        removal.remove(state, queue, span, removal.PURGED)
+        removed += 1
+    if removed:
+        dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
+        dead_letters.watch(state, queue)
+    return removed
 
 
 # --- bindings ---
