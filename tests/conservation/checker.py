@@ -203,6 +203,8 @@ def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
         copy = copy._replace(expires_ms=expiry_ms(copy.message, step.queues[copy.queue].options))
     elif copy.state == "scheduled":
         copy = copy._replace(late_ms=step.now_ms - copy.message.ready_ms)
+    if copy.state == NEW and not step.queues[copy.queue].options.max_messages:
+        copy = copy._replace(has_lapsed=True)  # It waits only briefly for a consumer (overflow.md).
     leases = step.delivered.get((copy.queue, copy.id))
     if leases:
         consumer, lease_ms = leases[-1]

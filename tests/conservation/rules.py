@@ -45,7 +45,7 @@ class Copy(NamedTuple):
     causes: tuple[str, ...] = ()  # The reasons that it may have been parked for.
     late_ms: int = 0  # How long after its delay it became ready. Its TTL may have started that much later.
     has_priority: bool = True  # False if it has moved on from a queue without priorities (priorities.md).
-    has_lapsed: bool = False  # Its TTL had passed before the clock jumped back.
+    has_lapsed: bool = False  # It may expire whatever the clock says, which may have jumped back since.
     hops: int = 0  # Its moves in the present step.
 
     def __str__(self) -> str:
@@ -195,9 +195,9 @@ class Rules:
                 yield "delivery_limit"
         if (copy.expires_ms <= step.now_ms or copy.has_lapsed) and not self._stays_leased(copy):
             yield "expired"
-        elif not options.max_messages and options.overflow == "drop_oldest" and copy.state != NEW:
-            yield "expired"  # It has waited briefly for a consumer (overflow.md).
-        if options.overflow == "drop_oldest" and not step.redrive and self._may_drop(copy):
+        # A redrive never makes its target drop. Parked dead letters may move into its source meanwhile.
+        is_spared = step.redrive is not None and step.redrive.queue != copy.queue
+        if options.overflow == "drop_oldest" and not is_spared and self._may_drop(copy):
             yield "overflow"
 
     def _stays_leased(self, copy: Copy) -> bool:
