@@ -63,7 +63,7 @@ def play(steps: Sequence[Step], urls: tuple[str, str], *, pause_s: float = 0, se
                 result.intended.append(refusal)
                 reference.send(Call(pair[0].channel, "channel.close", CLOSE), result.played)
                 for side in (reference, other):
-                    side.forget_replies(pair[0].channel)
+                    side.forget_why_closed(pair[0].channel)
             time.sleep(pause_s)
             _compare(reference, other, result, settle_s)
             if result.difference:

@@ -199,9 +199,10 @@ class Side:
         received = (each for channel in self._received.values() for each in channel)
         return [each.fields["reply_text"] for each in received if each.name.endswith(".close")]
 
-    def forget_replies(self, channel: str) -> None:
+    def forget_why_closed(self, channel: str) -> None:
+        """Keep of a channel's frames only that it has closed."""
         self._collect()
-        self._received[channel].clear()
+        self._received[channel] = [Received("channel.closeok")]
 
     def _collect(self) -> None:
         for name, channel in self._channels.items():
