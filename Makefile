@@ -189,6 +189,10 @@ e2e-tenants: LONG = 1
 e2e-tenants: sync  ## queues and users across namespaces, 1,000 of them, and without an operator; as e2e-crash
 	$(E2E) e2e-tenants-here
 
+e2e-operations: LONG = 1
+e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash
+	$(E2E) e2e-operations-here
+
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down
 
@@ -201,6 +205,9 @@ e2e-here:  # with SYBLINE_E2E_… set
 
 e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
+
+e2e-operations-here:
+	$(BIN)/python -m tests.e2e.operations --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')

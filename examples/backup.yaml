@@ -12,6 +12,7 @@ spec:
       endpoint: https://s3.example     # leave it out for Amazon S3, and set region instead
       secretName: s3
     schedule: "0 3 * * *"
+    verifySchedule: "0 5 * * 0"
     keep: 14
   bootstrap:
     from:

@@ -471,7 +471,7 @@ spec:
                   type: object
                   default: {}
                   properties:
-                    labels:
+                    labels: &pod-labels
                       description: Labels of each pod. The operator's own labels cannot be replaced.
                       type: object
                       maxProperties: 64
@@ -480,7 +480,7 @@ spec:
                     annotations:
                       <<: *annotations
                       description: Annotations of each pod.
-                    env:
+                    env: &env
                       description: >-
                         Environment variables of the broker container, such as a proxy or a time zone. Broker settings
                         are rejected here; use spec.config.
@@ -885,12 +885,24 @@ spec:
                     s3: &s3
                       description: Where backups are stored.
                       type: object
-                      required: [url, secretName]
+                      required: [url]
+                      x-kubernetes-validations:
+                        - rule: has(self.secretName) || has(self.serviceAccountName)
+                          message: name the credentials in secretName, or a ServiceAccount with a role in serviceAccountName
                       properties:
                         url: {type: string, maxLength: 512, pattern: '^s3://[A-Za-z0-9][A-Za-z0-9_.-]+(/\S*)?$', description: "The location, as s3://BUCKET/PREFIX. The bucket must exist."}
-                        secretName: &secret-name {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$', description: "Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Only Jobs read it, not members."}
+                        secretName: &secret-name {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$', description: "Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and optionally AWS_SESSION_TOKEN. Only Jobs read it, not members."}
+                        serviceAccountName: {<<: *secret-name, description: "ServiceAccount of the Jobs, for a role through IRSA or EKS Pod Identity. Its pods get no token for the Kubernetes API."}
                         endpoint: {type: string, maxLength: 512, pattern: '^https?://[^\s/@]+(/\S*)?$', description: URL of the S3 server. Defaults to Amazon S3.}
                         region: {type: string, maxLength: 63, pattern: '^[A-Za-z0-9-]+$', default: us-east-1, description: Region of the bucket.}
+                        addressingStyle: {type: string, enum: [Path, Virtual], description: "Whether the bucket is in the path or in the host name. Defaults to Path with an endpoint, otherwise to Virtual."}
+                        encryptionKeySecretRef:
+                          description: Key that encrypts backups before the upload. Without a copy of it, they cannot be restored.
+                          type: object
+                          required: [name]
+                          properties:
+                            name: {<<: *secret-name, description: Name of the Secret.}
+                            key: {type: string, maxLength: 253, pattern: '^[-._a-zA-Z0-9]+$', default: key, description: "Key of the value, which has at least 32 random characters."}
                         caSecretRef:
                           description: CAs that verify the S3 server, instead of the public ones.
                           type: object
@@ -898,7 +910,7 @@ spec:
                           properties:
                             name: {<<: *secret-name, description: Name of the Secret.}
                             key: {type: string, maxLength: 253, pattern: '^[-._a-zA-Z0-9]+$', default: ca.crt, description: Key of the PEM file.}
-                    schedule:
+                    schedule: &schedule
                       description: >-
                         When to back up, as in a CronJob: five fields such as "0 3 * * *", or @daily. If absent, backups
                         are taken only on request.
@@ -907,15 +919,19 @@ spec:
                       x-kubernetes-validations:
                         - rule: self.matches('^(@.+|[^ ]+( +[^ ]+){4})$')
                           message: a schedule has five fields (minute, hour, day, month, weekday), or is a name such as @daily
-                    timeZone: {type: string, maxLength: 64, default: UTC, description: "Time zone of the schedule, such as Europe/Berlin."}
-                    suspend: {type: boolean, default: false, description: Suspends the schedule.}
+                    verifySchedule:
+                      <<: *schedule
+                      description: When to check that the latest backup restores. Each check downloads the whole backup.
+                    timeZone: {type: string, maxLength: 64, default: UTC, description: "Time zone of the schedules, such as Europe/Berlin."}
+                    suspend: {type: boolean, default: false, description: Suspends the schedules.}
                     keep: {type: integer, minimum: 1, maximum: 10000, default: 14, description: "Number of backups to keep, scheduled and requested ones together. Those of a cluster that this one was restored from are never deleted."}
+                    keepFor: {type: string, pattern: '^[1-9][0-9]{0,4}[dh]$', description: "Also keeps every backup that is younger than this, such as 30d."}
                     rateMiBPerSecond: {type: integer, minimum: 1, maximum: 100000, default: 64, description: Rate limit of a backup.}
-                    timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 6h, description: A backup fails after this time.}
+                    timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 6h, description: A backup or a verification fails after this time.}
                     maxAge: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 26h, description: "With a schedule, the condition BackedUp and an alert report a last backup that is older than this. Raise it if you back up less often than daily."}
                     certificateSecretName: {<<: *secret-name, description: "Secret with tls.crt and tls.key for the backup Jobs. Required if tls.clientAuth is Required."}
                     resources:
-                      description: Compute resources of backup and restore Jobs. Defaults to requests of 50m CPU and 128Mi memory.
+                      description: Compute resources of the Jobs, unless jobTemplate has some.
                       type: object
                       properties: *resources
                 bootstrap:
@@ -931,15 +947,33 @@ spec:
                         s3:
                           <<: *s3
                           description: Where the backup is stored. Defaults to backup.s3.
-                        backup: {type: string, maxLength: 64, pattern: '^(latest|[0-9]{8}T[0-9]{6}Z-[0-9]+)$', default: latest, description: "Id of the backup, or latest."}
-                        clusterId: {type: string, maxLength: 253, pattern: '^\S+$', description: "Source cluster as NAMESPACE.NAME, if several share the location. Defaults to this cluster, or else to the only one."}
+                        backup: {type: string, maxLength: 64, pattern: '^(latest|([0-9a-f]{16}/)?[0-9]{8}T[0-9]{6}Z-[0-9]+)$', default: latest, description: "Id of the backup, or latest."}
+                        clusterId: {type: string, maxLength: 253, pattern: '^\S+$', description: "Source cluster as NAMESPACE.NAME. Defaults to this cluster or, if s3 names another location than backup.s3, to the only cluster there."}
                         ifNone:
                           description: >-
-                            What happens if the location has no backup at all. Empty starts an empty cluster, so that
+                            What happens if the location has no backup of this cluster. Empty starts an empty cluster, so that
                             the same manifest serves for the first installation. An unreachable store always fails.
                           type: string
                           enum: [Fail, Empty]
                           default: Fail
+                        timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', description: "The Job fails after this time, and the next one resumes its download. Defaults to 6h."}
+                jobTemplate:
+                  description: >-
+                    Additions to the pods that take, verify and restore backups. They also get the annotations of
+                    podTemplate, and its labels that control sidecar injection.
+                  type: object
+                  properties:
+                    labels: *pod-labels
+                    annotations:
+                      <<: *annotations
+                      description: Annotations of each pod.
+                    env:
+                      <<: *env
+                      description: Environment variables, such as HTTPS_PROXY and NO_PROXY. Members are reached without the proxy.
+                    resources:
+                      description: Compute resources. Defaults to the members' limits, and requests of 50m CPU and 128Mi memory.
+                      type: object
+                      properties: *resources
                 paused:
                   description: Pauses reconciliation. Members keep serving.
                   type: boolean
@@ -947,6 +981,7 @@ spec:
             status:
               description: Most recently observed state of the cluster.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
                 observedAt: {type: string, format: date-time, description: "When the operator last wrote this status, which it does at least once a minute. If it is older than two minutes, no operator is running, and the status may be wrong."}
@@ -979,13 +1014,20 @@ spec:
                         bytes: {type: integer, format: int64, description: Size of the backup.}
                         uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
                         seconds: {type: number, description: Duration of the backup.}
-                        warning: {type: string, description: Why expired backups could not be deleted.}
+                        warning: {type: string, description: "A problem that did not stop the backup, such as a damaged member."}
                     lastFailure:
                       description: The last failed backup.
                       type: object
                       properties:
                         finishedAt: {type: string, format: date-time, description: When its Job ended.}
                         message: {type: string, description: Why it failed.}
+                    lastVerification:
+                      description: The last run of spec.backup.verifySchedule.
+                      type: object
+                      properties:
+                        finishedAt: {type: string, format: date-time, description: When its Job ended.}
+                        id: {type: string, description: The backup that restores. Empty if the verification failed.}
+                        message: {type: string, description: Why it failed. Empty if it succeeded.}
                 restoredFrom:
                   description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.
                   type: object
@@ -1088,8 +1130,8 @@ spec:
                 conditions:
                   description: >-
                     The conditions are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid,
-                    Monitored, Console, MemorySufficient, Paused, and Ready, which summarises the members. Available
-                    is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
+                    Monitored, Console, BackedUp, BackupVerified, MemorySufficient, Paused, Stalled, and Ready, which
+                    summarises the members. Available is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -1162,11 +1204,15 @@ spec:
                   description: Uploads every chunk again, which repairs chunks that were damaged in the store.
                   type: boolean
                   default: false
+                pinned:
+                  description: Keeps the backup until `sybline backup unpin` is run, whatever the retention is.
+                  type: boolean
             status:
               description: Progress and result of the backup.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
-                phase: {type: string, description: "Pending, Running, Completed or Failed. The last two are final."}
+                phase: {type: string, description: "Pending, Running, Completed or Failed. Completed becomes Expired when a later backup finds this one gone."}
                 message: {type: string, description: Why the backup waits or fails.}
                 job: {type: string, description: "The Job, whose log shows the progress. It is deleted a day after it ends."}
                 id: {type: string, description: "Id of the backup, for spec.bootstrap.from.backup."}
@@ -1174,9 +1220,12 @@ spec:
                 bytes: {type: integer, format: int64, description: Size of the backup.}
                 uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
                 seconds: {type: number, description: Duration of the backup.}
-                warning: {type: string, description: Why expired backups could not be deleted.}
+                warning: {type: string, description: "A problem that did not stop the backup, such as a damaged member."}
+                location: {type: string, description: Where the backup is stored.}
+                clusterUid: {type: string, description: "UID of the cluster that was backed up, as the store has it."}
+                observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
                 conditions:
-                  description: Ready is True once the backup has completed.
+                  description: Ready is True once the backup has completed, and Stalled if it has failed or expired.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -1184,7 +1233,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, description: True or False.}
                       reason: {type: string, description: "The phase, or what a pending backup waits for."}
                       message: {type: string, description: Why the backup waits or fails.}
@@ -1231,14 +1280,22 @@ spec:
           description: A queue of a SyblineCluster, with its options and bindings.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            # These rules are at the top, because a default that is spelled out or removed is no change. CEL cannot read
+            # the resource's namespace, so the operator copies it into the status.
+            - rule: >-
+                self.spec.cluster.name == oldSelf.spec.cluster.name
+                && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+                == (has(oldSelf.spec.cluster.__namespace__) ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+              message: the cluster cannot be changed; delete the resource and apply it again
+            - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name : self.metadata.name)'
+              message: a queue cannot be renamed; create another SyblineQueue
           properties:
             spec:
               description: Desired state of the queue. Changes that are made in the broker by hand are undone.
               type: object
               required: [cluster]
               x-kubernetes-validations:
-                - rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
-                  message: a queue cannot be renamed; create another SyblineQueue
                 - rule: self.deadLetters == oldSelf.deadLetters
                   message: deadLetters cannot be changed; create another queue
                 - rule: self.deadLetters || !has(self.deadLetterQueue)
@@ -1252,9 +1309,6 @@ spec:
                   description: The SyblineCluster. It cannot be changed.
                   type: object
                   required: [name]
-                  x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: the cluster cannot be changed; delete the resource and apply it again
                   properties:
                     name:
                       description: Name of the SyblineCluster.
@@ -1415,6 +1469,7 @@ spec:
             status:
               description: Observed state of the queue. The counts are absent while they are not known.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 queue: {type: string, description: Name of the queue in the broker.}
                 backlog: {type: integer, format: int64, description: Ready plus unacked messages.}
@@ -1422,6 +1477,8 @@ spec:
                 unacked: {type: integer, format: int64, description: Messages that are delivered and not acked yet.}
                 deadLetters: {type: integer, format: int64, description: Messages in the dead-letter queue.}
                 countsChangedAt: {type: string, format: date-time, description: When the counts were last written.}
+                adoptionChanges: {type: string, description: What the resource changed when it adopted an existing queue.}
+                ownNamespace: {type: string, maxLength: 63, description: "This resource's namespace, for the validation rules."}
                 observedGeneration:
                   description: The generation of the spec that this status describes.
                   type: integer
@@ -1437,7 +1494,7 @@ spec:
                     time: {type: string, format: date-time, description: When it was repaired.}
                     message: {type: string, description: What was repaired.}
                 conditions:
-                  description: The condition Ready. If it is false, its reason and message say why.
+                  description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will not help.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -1445,7 +1502,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
                       reason: {type: string, description: The cause in one word.}
                       message: {type: string, description: The cause and the remedy.}
@@ -1490,14 +1547,24 @@ spec:
           description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            # These rules are at the top, because a default that is spelled out or removed is no change. CEL cannot read
+            # the resource's namespace, so the operator copies it into the status.
+            - rule: >-
+                self.spec.cluster.name == oldSelf.spec.cluster.name
+                && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+                == (has(oldSelf.spec.cluster.__namespace__) ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+              message: the cluster cannot be changed; delete the resource and apply it again
+            - rule: >-
+                (has(self.spec.username) ? self.spec.username : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace + '.' + self.metadata.name : '')
+                == (has(oldSelf.spec.username) ? oldSelf.spec.username : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace + '.' + self.metadata.name : '')
+              message: a user cannot be renamed; create another SyblineUser
           properties:
             spec:
               description: Desired state of the user. Changes that are made in the broker by hand are undone.
               type: object
               required: [cluster]
               x-kubernetes-validations:
-                - rule: has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)
-                  message: a user cannot be renamed; create another SyblineUser
                 - rule: "!has(self.passwordFrom) || !has(self.rotatePassword)"
                   message: rotatePassword is for generated passwords; with passwordFrom, change that Secret
               properties:
@@ -1505,9 +1572,6 @@ spec:
                   description: The SyblineCluster. It cannot be changed.
                   type: object
                   required: [name]
-                  x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: the cluster cannot be changed; delete the resource and apply it again
                   properties:
                     name:
                       description: Name of the SyblineCluster.
@@ -1607,6 +1671,7 @@ spec:
             status:
               description: Observed state of the user.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 username: {type: string, description: Name of the user in the broker.}
                 secretName: {type: string, description: Name of the Secret.}
@@ -1615,6 +1680,8 @@ spec:
                   description: Until when the previous password is accepted. It is absent if there is none.
                   type: string
                   format: date-time
+                adoptionChanges: {type: string, description: What the resource changed when it adopted an existing user.}
+                ownNamespace: {type: string, maxLength: 63, description: "This resource's namespace, for the validation rules."}
                 observedGeneration:
                   description: The generation of the spec that this status describes.
                   type: integer
@@ -1630,7 +1697,7 @@ spec:
                     time: {type: string, format: date-time, description: When it was repaired.}
                     message: {type: string, description: What was repaired.}
                 conditions:
-                  description: The condition Ready. If it is false, its reason and message say why.
+                  description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will not help.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -1638,7 +1705,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
                       reason: {type: string, description: The cause in one word.}
                       message: {type: string, description: The cause and the remedy.}

@@ -77,6 +77,8 @@ jobs:
         run: make e2e-crash
       - if: matrix.suite == 'crash'
         run: make e2e-tenants
+      - if: matrix.suite == 'crash'
+        run: make e2e-operations
       - name: Show the report
         if: always() && hashFiles('build/e2e/report.md') != ''
         run: cat build/e2e/report.md >>"$GITHUB_STEP_SUMMARY"

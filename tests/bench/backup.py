@@ -4,8 +4,12 @@ The publisher's latency during each backup is compared with that before. The S3 
 """
 
 import asyncio
+import contextlib
+import re
 import shutil
 import time
+from pathlib import Path
+from typing import Any
 
 from sybline.v1 import queues_pb2
 from tests.bench.calls import percentile
@@ -15,7 +19,7 @@ from tests.bench.machine import require_free
 from tests.bench.own_cluster import OwnCluster, running_own_cluster
 from tests.bench.report import mib
 from tests.support.admin_cli import ask
-from tests.support.backups import Store, succeeded
+from tests.support.backups import Running, Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import Cluster
 from tests.support.s3_server import BUCKET, S3Server
@@ -36,8 +40,10 @@ async def backup(own: OwnCluster) -> None:
             store = Store(f"s3://{BUCKET}/bench", server.endpoint)
             await _back_up(own, store, backlog, more)
             with Cluster(directory / "restored", members=1) as restored:
+                _, verify_bytes = await _with_memory(await store.start("backup", "verify", flag="--from"))
                 began_s = time.perf_counter()
-                succeeded(await store.restore(restored[1]))
+                restoring = await store.start("restore", flag="--from", environment=restored[1].environment)
+                _, restore_bytes = await _with_memory(restoring)
                 await restored.start_and_wait()
                 seconds = time.perf_counter() - began_s
                 found = await ask(restored[1].address, "Queues.GetQueue", queues_pb2.GetQueueRequest(name=BACKLOG))
@@ -45,6 +51,17 @@ async def backup(own: OwnCluster) -> None:
         shutil.rmtree(directory, ignore_errors=True)
     assert found.queue.counts.ready == backlog.messages + more.messages, found
     own.report.say(f"\nrestored and serving after {seconds:.1f} s, with all {found.queue.counts.ready:,} messages")
+    own.report.say(f"\npeak memory: verify {mib(verify_bytes)} MiB, restore {mib(restore_bytes)} MiB")
+
+
+async def _with_memory(running: Running) -> tuple[Any, int]:
+    """Return the result of a command, and its peak resident memory in bytes."""
+    ending, peak_bytes = asyncio.ensure_future(running.end()), 0
+    while not (await asyncio.wait({ending}, timeout=0.05))[0]:
+        with contextlib.suppress(OSError):  # It has just ended.
+            found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{running.process.pid}/status").read_text())
+            peak_bytes = int(found[1]) * 1024 if found else peak_bytes
+    return succeeded(ending.result()), peak_bytes
 
 
 async def _back_up(own: OwnCluster, store: Store, backlog: Backlog, more: Backlog) -> None:
@@ -61,10 +78,18 @@ async def _back_up(own: OwnCluster, store: Store, backlog: Backlog, more: Backlo
                 async with publishing(publisher):
                     await asyncio.sleep(max(2.0, BEFORE_S * own.scale))
                     publisher.phase = "during"
-                    results[name] = await store.backup(cluster), publisher.times
+                    results[name] = *await _with_memory(await store.start_backup(cluster)), publisher.times
     own.report.table(
-        "backup", "seconds", "MiB", "MiB uploaded", "publish before: p50 / p99 / max ms", "during: p50 / p99 / max ms"
+        "backup",
+        "seconds",
+        "MiB",
+        "MiB uploaded",
+        "MiB of memory",
+        "publish before: p50 / p99 / max ms",
+        "during: p50 / p99 / max ms",
     )
-    for name, (taken, times) in results.items():
+    for name, (taken, peak_bytes, times) in results.items():
         latencies = (" / ".join(f"{percentile(each, p) * 1000:.1f}" for p in (50, 99, 100)) for each in times.values())
-        own.report.row(name, taken["seconds"], mib(taken["bytes"]), mib(taken["uploaded_bytes"]), *latencies)
+        own.report.row(
+            name, taken["seconds"], mib(taken["bytes"]), mib(taken["uploaded_bytes"]), mib(peak_bytes), *latencies
+        )

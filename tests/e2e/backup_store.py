@@ -37,24 +37,29 @@ class BackupStore:
         return {each["Key"].split("/")[-2] for each in found.get("Contents", ())}
 
 
+def host_address(kube: Kube) -> str:
+    """Return this machine's address in the network of the nodes."""
+    addresses = kube.list("node")[0]["status"]["addresses"]
+    node = next(each["address"] for each in addresses if each["type"] == "InternalIP")
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect((node, 1))  # This sends nothing; it only chooses the route.
+        return str(probe.getsockname()[0])
+
+
 @contextmanager
 def backup_store(kube: Kube) -> Iterator[BackupStore]:
     """Run a server at this machine's address in the network of the nodes."""
     if shutil.which("weed") is None:
         raise Unsupported("no weed in PATH: install seaweedfs from conda-forge")
-    addresses = kube.list("node")[0]["status"]["addresses"]
-    node = next(each["address"] for each in addresses if each["type"] == "InternalIP")
-    with socket.socket(type=socket.SOCK_DGRAM) as probe:
-        probe.connect((node, 1))  # This sends nothing; it only chooses the route.
-        host = probe.getsockname()[0]
+    host = host_address(kube)
     with tempfile.TemporaryDirectory(prefix="sybline-s3-") as directory, S3Server(Path(directory), host=host) as server:
         yield BackupStore(server)
 
 
-def request_backup(life: Life, name: str) -> None:
+def request_backup(life: Life, name: str, **spec: object) -> None:
     """Apply a SyblineBackup."""
     about = {"apiVersion": "sybline.io/v1alpha1", "kind": "SyblineBackup", "metadata": {"name": name}}
-    life.kube.apply({**about, "spec": {"cluster": {"name": life.name}}})
+    life.kube.apply({**about, "spec": {"cluster": {"name": life.name}, **spec}})
 
 
 def await_backup(life: Life, name: str) -> Json:

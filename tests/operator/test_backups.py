@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from sybline.cli.main import build_parser
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, network
@@ -27,11 +28,14 @@ RESULT = {"id": "20260101T000000Z-9", "time": NOW, "bytes": 70, "uploaded_bytes"
 def end_job(kube: Kube, path: str, container: str, report: Json, at: str = NOW) -> None:
     """End a Job, whose pod reports through its termination message. It fails if the report has an error."""
     is_failed = "error" in report
-    job = kube.objects.setdefault(path, {"metadata": {"name": path.rpartition("/")[2], "uid": path}})
+    job = kube.objects.setdefault(
+        path, {"metadata": {"name": path.rpartition("/")[2], "namespace": "shop", "uid": path}}
+    )
     job["status"] = {
         "conditions": [{"type": "Failed" if is_failed else "Complete", "status": "True", "lastTransitionTime": at}]
     }
-    state = {"terminated": {"exitCode": int(is_failed), "message": json.dumps(report)}}
+    job.setdefault("spec", {"template": {"metadata": {"labels": {"app.kubernetes.io/component": container}}}})
+    state = {"terminated": {"exitCode": int(is_failed), "finishedAt": at, "message": json.dumps(report)}}
     kube.objects[f"{ROOT}/pods/of-a-job"] = {
         "metadata": {
             "name": "of-a-job",
@@ -151,3 +155,100 @@ def test_a_request_says_what_it_waits_for(kube: Kube) -> None:
     assert reason() == "ClusterNotAvailable"
     del kube.objects[CLUSTER]
     assert reason() == "ClusterNotFound"
+
+
+def hold_open(kube: Kube, path: str) -> None:
+    """Give the pod of an ended Job a sidecar that still runs."""
+    del kube.objects[path]["status"]
+    status = kube.objects[f"{ROOT}/pods/of-a-job"]["status"]
+    status["phase"] = "Running"
+    status["containerStatuses"].append({"name": "proxy", "state": {"running": {}}})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("report", "reason"), [(RESULT, "Completed"), ({"error": "no"}, "BackupFailed")])
+def test_a_job_that_a_sidecar_holds_open_is_reported_and_then_deleted(kube: Kube, report: Json, reason: str) -> None:
+    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
+    end_job(kube, f"{JOBS}/first", "backup", report)
+    hold_open(kube, f"{JOBS}/first")
+    assert (reconcile_once(kube)["BackedUp"]["reason"], f"{JOBS}/first" in kube.objects) == (reason, True)
+    settle(kube)
+    assert (reconcile_once(kube)["BackedUp"]["reason"], f"{JOBS}/first" in kube.objects) == (reason, False)
+
+
+@pytest.mark.slow
+def test_a_verification_reaches_the_status_and_the_metrics_but_is_no_backup(kube: Kube) -> None:
+    kube.objects[CLUSTER]["spec"] = {"backup": {**BACKUP, "verifySchedule": "@weekly"}}
+    end_job(kube, f"{JOBS}/first", "verify", {"id": RESULT["id"]})
+    told = reconcile_once(kube)
+    assert (told["BackupVerified"]["status"], told["BackedUp"]["reason"]) == ("True", "NoBackupYet")
+    end_job(kube, f"{JOBS}/second", "verify", {"error": "it is damaged"}, at="2026-01-01T01:00:00Z")
+    assert reconcile_once(kube)["BackupVerified"]["message"] == "it is damaged"
+    (metrics := Metrics()).clusters.update(("shop", "orders"), kube.objects[CLUSTER]["status"])
+    labels = {"namespace": "shop", "cluster": "orders"}
+    assert metrics.registry.get_sample_value("sybline_operator_backup_verification_failing", labels) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("later", "phase"),
+    [
+        ({"remaining": {"indexes": [9, 20], "until": 20}}, "Completed"),
+        ({"remaining": {"indexes": [20], "until": 20}}, "Expired"),
+        ({"remaining": {"indexes": [5], "until": 5}}, "Completed"),
+        ({"remaining": {"indexes": [20], "until": 20}, "cluster_uid": "of a successor"}, "Completed"),
+    ],
+)
+def test_a_request_expires_when_a_later_backup_finds_its_backup_gone(kube: Kube, later: Json, phase: str) -> None:
+    about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
+    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
+    kube.objects[REQUEST] = {
+        "metadata": {**about, "creationTimestamp": NOW},
+        "spec": {"cluster": {"name": "orders"}},
+        "status": {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"},
+    }
+    end_job(kube, f"{JOBS}/later", "backup", {**RESULT, "location": S3["url"], "cluster_uid": "a", **later})
+    reconcile_once(kube)
+    assert kube.objects[REQUEST]["status"]["phase"] == phase
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ({"ifNone": "Empty"}, ["shop.orders"]),
+        ({"s3": {**S3, "url": f"{S3['url']}/"}}, ["shop.orders"]),
+        ({"clusterId": "shop.old"}, ["shop.old"]),
+        ({"backup": RESULT["id"]}, []),
+        ({"s3": {**S3, "url": "s3://other"}}, []),
+        ({"s3": {**S3, "url": "s3://other"}, "ifNone": "Empty"}, ["*"]),
+    ],
+)
+def test_a_cluster_restores_only_its_own_backups_unless_it_names_others(source: Json, expected: list[str]) -> None:
+    desired = wanted(backup=BACKUP, bootstrap={"from": source})
+    job = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)
+    arguments = build_parser().parse_args(job["spec"]["template"]["spec"]["containers"][0]["args"])
+    assert list(filter(None, [arguments.source_cluster])) == expected
+
+
+def test_jobs_get_what_a_mesh_a_quota_and_a_proxy_need() -> None:
+    s3 = {"url": "s3://backups", "serviceAccountName": "backups", "addressingStyle": "Virtual"}
+    desired = wanted(
+        backup={"s3": {**s3, "encryptionKeySecretRef": {"name": "key"}}, "keepFor": "30d"},
+        resources={"requests": {"cpu": 4, "memory": "1Gi"}, "limits": {"memory": "1Gi"}},
+        podTemplate={"labels": {"sidecar.istio.io/inject": "false", "app": "broker"}, "annotations": {"mesh": "off"}},
+        jobTemplate={"env": [{"name": "HTTPS_PROXY", "value": "http://proxy:3128"}]},
+    )
+    taking, verifying = (
+        backup.cron_job(desired, desired.spec.backup),
+        backup.verify_cron_job(desired, desired.spec.backup, has_backup=True),
+    )
+    for cron_job in (taking, verifying):
+        pod = cron_job["spec"]["jobTemplate"]["spec"]["template"]
+        [container], about = pod["spec"]["containers"], pod["metadata"]
+        assert (about["labels"]["sidecar.istio.io/inject"], about["annotations"]["mesh"]) == ("false", "off")
+        assert ("app" in about["labels"], pod["spec"]["serviceAccountName"]) == (False, "backups")
+        assert container["resources"] == {"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}}
+        names = {each["name"] for each in container["env"]}
+        assert names & {"HTTPS_PROXY", "AWS_ACCESS_KEY_ID"} == {"HTTPS_PROXY"}
+        arguments = build_parser().parse_args(container["args"])
+        assert (arguments.addressing_style, arguments.encryption_key_file.name) == ("virtual", "key")

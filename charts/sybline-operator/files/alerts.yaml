@@ -67,6 +67,13 @@ groups:
         annotations:
           summary: "The last backup of {{ $labels.namespace }}/{{ $labels.cluster }} failed: see its condition BackedUp"
           runbook_url: docs/operations/backup.md#monitoring
+      - alert: SyblineBackupVerificationFails
+        expr: sybline_operator_backup_verification_failing == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The latest backup of {{ $labels.namespace }}/{{ $labels.cluster }} may not restore: see its condition BackupVerified"
+          runbook_url: docs/operations/backup.md#monitoring
       - alert: SyblineCertificateEnds
         expr: min by (namespace, cluster, kind) (sybline_operator_certificate_not_after_seconds) - time() < 7 * 86400
         for: 15m

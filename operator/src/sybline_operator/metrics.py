@@ -30,6 +30,8 @@ _BACKUP_GAUGES: Final = {
     "max_age_seconds": "The value of spec.backup.maxAge, for a cluster with a schedule",
     "bytes": "Size of the last successful backup",
     "failing": "1 if the last backup failed or the next one cannot start, otherwise 0",
+    "verified_timestamp_seconds": "When the last verification ended, as Unix time, if it succeeded",
+    "verification_failing": "1 if the last verification failed or the next one cannot start, otherwise 0",
 }
 
 # Created metrics add a second series for each counter, for a protocol that is not used here.
@@ -144,11 +146,16 @@ class _Clusters(Collector):
 def _backup_values(status: Mapping[str, Any]) -> dict[str, float | None]:
     backup = status["backup"]
     success = backup.get("lastSuccess") or {}
+    verified, reasons = backup.get("lastVerification") or {}, {each["reason"] for each in status.get("conditions", ())}
     counted_from = datetime.fromisoformat(success.get("time") or backup["since"])
     return {
         "last_success_timestamp_seconds": counted_from.timestamp() if success else None,
         "age_seconds": (datetime.now(UTC) - counted_from).total_seconds(),  # noqa: TID251 - the time of the scrape
         "max_age_seconds": backup.get("maxAgeSeconds"),
         "bytes": success.get("bytes"),
-        "failing": any(each["reason"] == "BackupFailed" for each in status.get("conditions", ())),
+        "failing": "BackupFailed" in reasons,
+        "verified_timestamp_seconds": datetime.fromisoformat(verified["finishedAt"]).timestamp()
+        if verified.get("id")
+        else None,
+        "verification_failing": "VerificationFailed" in reasons,
     }

@@ -134,9 +134,12 @@ class Names:
 
     @property
     def backup_cron_job(self) -> str:
-        """Return the name of the CronJob, for which Kubernetes allows 52 characters."""
-        name = f"{self.cluster}-backup"
-        return name if len(name) <= 52 else f"{name[:36]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}-backup"
+        return self.cron_job("backup")
+
+    def cron_job(self, component: str) -> str:
+        """Return the name of the CronJob for `backup` or `verify`. Kubernetes allows 52 characters."""
+        name = f"{self.cluster}-{component}"
+        return name if len(name) <= 52 else f"{name[:36]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}-{component}"
 
     def backup_job(self, request_uid: str) -> str:
         """Return the name of the Job for a SyblineBackup."""

@@ -13,7 +13,8 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.backups import BackupReport, Backups, hold_requests
+from sybline_operator.cluster.backup_requests import Requests
+from sybline_operator.cluster.backups import BackupReport, Backups, too_old_for_backups
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
@@ -67,6 +68,7 @@ from sybline_operator.status import (
     merge_conditions,
     ready_condition,
     refresh_in_s,
+    stalled_condition,
     with_memory_warning,
     with_trouble,
 )
@@ -102,7 +104,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
     body = context.api.get(API_VERSION, KIND, namespace, name)
     names = Names(namespace, name)
     if body is None:
-        hold_requests(context.api, names, context.now(), "ClusterNotFound", f"there is no {KIND} {name} in {namespace}")
+        Requests(context.api, names, context.now()).hold("ClusterNotFound", f"there is no {KIND} {name} in {namespace}")
         return None
     if "deletionTimestamp" in body["metadata"]:
         return limits.RECONCILE_IDLE_S
@@ -207,12 +209,11 @@ class _Reconcile:
         facts += children
         backups = self._reconcile_backups(seen, facts)
         status["backup"] = backups.status
-        facts.append(backups.condition)
-        if is_invalid:
-            refused = [fact.message for fact in children if fact.type == "SpecValid"]
-            facts.append(_not_valid([*refused, error]))
+        facts += backups.conditions
+        if invalid := [text for text in (is_invalid and error, backups.invalid) if text]:
+            facts.append(_not_valid([*(fact.message for fact in children if fact.type == "SpecValid"), *invalid]))
         ready = ready_condition(facts)
-        facts.append(ready)
+        facts += [ready, stalled_condition(ready, is_invalid=bool(self._refused or backups.invalid))]
         if plan.step is None and not (goal.paused or goal.spec_refused):
             status["phase"] = with_trouble(status["phase"], ready, is_done=plan.is_done)
         status["phase"] = with_memory_warning(status["phase"], facts)
@@ -230,7 +231,9 @@ class _Reconcile:
         if not self._may_act:
             return backups.report()
         is_available = any(fact.type == "Available" and fact.is_true for fact in facts)
-        return backups.reconcile(is_bootstrapped=bool(seen.bootstrapped_uid), is_available=is_available)
+        return backups.reconcile(
+            is_bootstrapped=bool(seen.bootstrapped_uid), is_available=is_available, too_old=too_old_for_backups(seen)
+        )
 
     def _is_still_wanted(self, *, as_read: bool = False) -> bool:
         """Return whether the resource still exists; the reconcile may have taken seconds.

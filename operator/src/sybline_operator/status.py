@@ -36,8 +36,10 @@ CONDITIONS: Final = (
     "Monitored",
     "Console",
     "BackedUp",
+    "BackupVerified",
     "MemorySufficient",
     "Paused",
+    "Stalled",
 )
 
 
@@ -115,6 +117,13 @@ _CONSEQUENCES: Final = {
     Refusal.NOT_SAFE_TO_REMOVE,
     Refusal.NOBODY_TO_LEAD,
 }
+_NEED_A_DECISION: Final = {
+    Refusal.FOREIGN_OBJECT,
+    Refusal.FOREIGN_DISK,
+    Refusal.FOREIGN_CLUSTER,
+    Refusal.DISK_CANNOT_GROW,
+    Refusal.QUORUM_LOST,
+}
 
 
 def ready_condition(facts: list[Condition]) -> Condition:
@@ -137,6 +146,24 @@ def ready_condition(facts: list[Condition]) -> Condition:
     ):  # the user chose to wait, but the spec is not yet applied
         return Condition("Ready", True, Refusal.RESTART_WAITS, reported["Progressing"].message)
     return Condition("Ready", True, "AsWanted")
+
+
+def stalled_condition(ready: Condition, *, is_invalid: bool) -> Condition:
+    """Return the condition by which kstatus fails a resource. A missing Secret is no cause: it may still come."""
+    if not ready.is_true and (is_invalid or ready.reason in _NEED_A_DECISION):
+        return Condition("Stalled", True, ready.reason, ready.message)
+    return Condition("Stalled", False, "NotStalled")
+
+
+def resource_conditions(
+    resource: Json, reason: str, message: str, *, is_ready: bool, is_stalled: bool, now: str
+) -> list[Json]:
+    """Return the conditions of a queue, a user or a backup: Ready, and Stalled while it is true."""
+    facts = [Condition("Ready", is_ready, reason, message), Condition("Stalled", True, reason, message)]
+    facts = facts if is_stalled else facts[:1]
+    before = resource.get("status", {}).get("conditions", ())
+    kept = [each for each in before if each["type"] in {fact.type for fact in facts}]
+    return merge_conditions(facts, kept, generation=resource["metadata"]["generation"], now=now)
 
 
 def _distance(amiss: Condition) -> int:

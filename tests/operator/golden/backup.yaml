@@ -430,7 +430,7 @@ spec:
   jobTemplate:
     metadata:
       annotations:
-        sybline.io/template: 4fa779cd7490383d
+        sybline.io/template: db867fd1a362f5e3
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -481,10 +481,18 @@ spec:
                 secretKeyRef:
                   key: AWS_SECRET_ACCESS_KEY
                   name: s3
+            - name: AWS_SESSION_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  key: AWS_SESSION_TOKEN
+                  name: s3
+                  optional: true
             - name: AWS_DEFAULT_REGION
               value: us-east-1
             - name: AWS_EC2_METADATA_DISABLED
               value: 'true'
+            - name: no_grpc_proxy
+              value: orders-peers.shop.svc
             image: sybline:0.1.0
             imagePullPolicy: IfNotPresent
             name: backup
@@ -552,7 +560,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   annotations:
-    sybline.io/template: 16a0c7a29c0a770c
+    sybline.io/template: 9f599d6d7785d9a8
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/managed-by: sybline-operator
@@ -567,6 +575,7 @@ metadata:
     name: orders
     uid: 0b6e0c9e-0000-4000-8000-000000000000
 spec:
+  activeDeadlineSeconds: 21600
   backoffLimit: 2
   template:
     metadata:
@@ -584,6 +593,7 @@ spec:
         - restore
         - --from=s3://backups/orders
         - --backup=latest
+        - --source-cluster=shop.orders
         - --if-none=empty
         - --voters=2
         - --skip-if-restored
@@ -612,6 +622,12 @@ spec:
             secretKeyRef:
               key: AWS_SECRET_ACCESS_KEY
               name: s3
+        - name: AWS_SESSION_TOKEN
+          valueFrom:
+            secretKeyRef:
+              key: AWS_SESSION_TOKEN
+              name: s3
+              optional: true
         - name: AWS_DEFAULT_REGION
           value: us-east-1
         - name: AWS_EC2_METADATA_DISABLED

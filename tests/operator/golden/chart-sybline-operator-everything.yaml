@@ -324,6 +324,14 @@ spec:
       for: 15m
       labels:
         severity: warning
+    - alert: SyblineBackupVerificationFails
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/backup.md#monitoring
+        summary: 'The latest backup of {{ $labels.namespace }}/{{ $labels.cluster }} may not restore: see its condition BackupVerified'
+      expr: sybline_operator_backup_verification_failing == 1
+      for: 15m
+      labels:
+        severity: critical
     - alert: SyblineCertificateEnds
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts

@@ -513,7 +513,7 @@ spec:
   jobTemplate:
     metadata:
       annotations:
-        sybline.io/template: fcc6fef094e255d7
+        sybline.io/template: a81c9ee5d2d5e2bf
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -525,6 +525,7 @@ spec:
       template:
         metadata:
           annotations:
+            example.com/owner: shop
             kubectl.kubernetes.io/default-container: backup
           labels:
             app.kubernetes.io/component: backup
@@ -577,18 +578,29 @@ spec:
                 secretKeyRef:
                   key: AWS_SECRET_ACCESS_KEY
                   name: s3
+            - name: AWS_SESSION_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  key: AWS_SESSION_TOKEN
+                  name: s3
+                  optional: true
             - name: AWS_DEFAULT_REGION
               value: eu-1
             - name: AWS_EC2_METADATA_DISABLED
               value: 'true'
             - name: AWS_CA_BUNDLE
               value: /etc/sybline/s3-ca/ca.crt
+            - name: no_grpc_proxy
+              value: orders-peers.shop.svc
             image: registry.example/sybline:1.2.3
             imagePullPolicy: Always
             name: backup
             resources:
+              limits:
+                memory: 1Gi
               requests:
                 cpu: 50m
+                ephemeral-storage: 64Mi
                 memory: 128Mi
             securityContext:
               allowPrivilegeEscalation: false
@@ -675,7 +687,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   annotations:
-    sybline.io/template: 4c433c0a03e06bf9
+    sybline.io/template: 1ec78cdfbce681ce
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/managed-by: sybline-operator
@@ -690,10 +702,12 @@ metadata:
     name: orders
     uid: 0b6e0c9e-0000-4000-8000-000000000000
 spec:
+  activeDeadlineSeconds: 21600
   backoffLimit: 2
   template:
     metadata:
       annotations:
+        example.com/owner: shop
         kubectl.kubernetes.io/default-container: restore
       labels:
         app.kubernetes.io/component: restore
@@ -745,6 +759,12 @@ spec:
             secretKeyRef:
               key: AWS_SECRET_ACCESS_KEY
               name: s3
+        - name: AWS_SESSION_TOKEN
+          valueFrom:
+            secretKeyRef:
+              key: AWS_SESSION_TOKEN
+              name: s3
+              optional: true
         - name: AWS_DEFAULT_REGION
           value: eu-1
         - name: AWS_EC2_METADATA_DISABLED
@@ -755,8 +775,11 @@ spec:
         imagePullPolicy: Always
         name: restore
         resources:
+          limits:
+            memory: 1Gi
           requests:
             cpu: 50m
+            ephemeral-storage: 64Mi
             memory: 128Mi
         securityContext:
           allowPrivilegeEscalation: false

@@ -65,6 +65,8 @@ def test_a_lost_quorum_is_reported_with_the_members_that_answer_and_those_that_a
 def test_when_every_disk_is_new_the_status_says_how_to_begin_again() -> None:
     world = lost(0, 1, 2)
     assert "empty status.clusterUid" in facts(world)["QuorumHealthy"][2]
+    backed_up = recovery.assess(replace(world.observe(), last_backup="20260101T030000Z-9"))
+    assert all(text in backed_up.text for text in ("20260101T030000Z-9", "spec.bootstrap.from"))
     assert plan_for(world).step is None
     world.bootstrapped_uid = 0
     assert plan_for(world).step == PermitFounding()

@@ -1,7 +1,7 @@
 """The scaler as KEDA sees it, over gRPC. The expected bytes are written out, so they also check keda.proto."""
 
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 import grpc
@@ -36,9 +36,12 @@ class Scaler:
     channel: grpc.aio.Channel
     port: int
     backlog: int | None = 0  # None while the cluster is unreachable
+    coming: Sequence[int | None] = ()  # the backlogs of the next reads
 
     async def read(self, namespace: str, name: str) -> int:
         assert (namespace, name) == ("shop", "orders")
+        if self.coming:
+            self.backlog, *self.coming = self.coming
         if self.backlog is None:
             raise ScalerError(grpc.StatusCode.UNAVAILABLE, "no member is ready")
         return self.backlog
@@ -90,12 +93,13 @@ async def test_an_unreachable_cluster_is_an_error_but_keeps_its_target(scaler: S
     assert await scaler.call("GetMetricSpec", reference()) == metric(10)
 
 
-async def test_a_stream_sends_changes_and_ends_with_an_error(scaler: Scaler, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stream_sends_activations_and_ends_with_an_error(
+    scaler: Scaler, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "SCALER_STREAM_POLL_S", 0.0)
+    scaler.coming = [0, 3, 4, 0, 1, 0, None]
     stream = scaler.channel.unary_stream(f"{SERVICE}/StreamIsActive")(reference(), timeout=CALL_S)
-    for scaler.backlog, expected in ((0, INACTIVE), (3, ACTIVE), (0, INACTIVE)):
-        assert await stream.read() == expected
-    scaler.backlog = None
+    assert [await stream.read(), await stream.read()] == [ACTIVE, ACTIVE]
     with pytest.raises(grpc.aio.AioRpcError, match="no member is ready"):
         await stream.read()
 

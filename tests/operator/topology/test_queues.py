@@ -1,9 +1,12 @@
 """SyblineQueue: applying, drift, conflicts, tenants and deletion."""
 
+import asyncio
+
 import pytest
 
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
 from sybline.state_machine.policy import QueuePolicy
+from sybline.v1 import queues_pb2
 from sybline_operator import limits
 from sybline_operator.topology.brokers import Brokers, unreachable
 from tests.operator.topology_world import CLUSTER, World
@@ -199,3 +202,30 @@ async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(w
     world.set_cluster(tenants=[shop])
     await world.settle()
     assert world.machine.queue(QUEUE).policy == QueuePolicy()
+
+
+async def test_adoption_warns_of_what_it_changes(world: World) -> None:
+    options = queues_pb2.QueueOptions(message_ttl_ms=60_000, dead_letter_exchange="shop.failed")
+    broker = world.brokers.connect(world.kube.objects[CLUSTER])
+    await asyncio.to_thread(
+        broker.call, "Queues.DeclareQueue", queues_pb2.DeclareQueueRequest(name=QUEUE, options=options)
+    )
+    path = world.queue("orders")
+    await world.settle()
+    assert all(text in world.status(path)["adoptionChanges"] for text in ("1m -> ", "shop.failed -> none"))
+    assert world.events() == ["Adopted", "AdoptionChanged"]
+
+
+async def test_a_wrong_spec_creates_nothing_and_is_explained_in_its_own_terms(world: World) -> None:
+    open_to_all, slow = (
+        world.queue("orders", consumers=["nobody"]),
+        world.queue("slow", retryDelay="2h", retryDelayMax="1h"),
+    )
+    await world.settle()
+    assert (world.reason(open_to_all), world.machine.queue_names()) == ("Rejected", [])
+    ready, stalled = world.status(slow)["conditions"]
+    assert "spec.retryDelayMax must be at least spec.retryDelay, which is 2h" in ready["message"]
+    assert (stalled["type"], stalled["status"]) == ("Stalled", "True")
+    world.queue("slow")
+    await world.settle()
+    assert [each["type"] for each in world.status(slow)["conditions"]] == ["Ready"]

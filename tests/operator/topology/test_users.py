@@ -159,3 +159,35 @@ async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, p
     world.delete(path, is_seen=False)
     await world.settle()
     assert (USER in world.machine.user_names(), world.machine.user_owner(USER)) == (stays, None)
+
+
+async def test_a_restore_revives_no_revoked_login(world: World) -> None:
+    def may_publish(name: str) -> bool:
+        return bool(world.machine.permits(f"shop.{name}", Action.SUBMIT_MESSAGE, "shop.orders"))
+
+    paths = {name: world.user(name, publish=["shop.*"]) for name in ("app", "deleted", "banned", "blocked")}
+    await world.settle()
+    revoked = world.secret("app")["SYB_PASSWORD"]
+    world.by_hand(AssignRole(world.api.admin, "shop.banned", "DENY"))
+    # The broker stays as it was at the backup, while the resources move on.
+    for name in ("deleted", "banned"):
+        world.delete(paths[name], is_seen=False)
+    del world.kube.objects[world.secret_path("app")]
+    world.put_secret("blocked", "of someone else")
+    world.set_cluster(cluster_uid="8", tenants=[{"namespace": "shop", "prefix": "shop."}])
+    await world.settle()
+    assert (await accepts(world, revoked), await accepts(world, world.secret("app")["SYB_PASSWORD"])) == (False, True)
+    assert [name for name in paths if may_publish(name)] == ["app"]
+    assert world.events().count("UserDisabled") == 2
+    before = world.machine.applied_index
+    await world.settle()
+    assert world.machine.applied_index == before
+    for name in ("deleted", "banned"):
+        world.user(name, publish=["shop.*"])
+    await world.settle()
+    assert (may_publish("deleted"), world.reason(paths["deleted"])) == (True, "Applied")
+    assert world.reason(paths["banned"]) == "Disabled", "an administrator had disabled it"
+    current = world.secret("app")["SYB_PASSWORD"]
+    world.user("app", rotatePassword="again")
+    await world.settle()
+    assert await accepts(world, current), "later rotations have their grace period"

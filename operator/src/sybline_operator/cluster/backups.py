@@ -1,30 +1,32 @@
-"""Reconciles a cluster's backups: the CronJob, a Job for each SyblineBackup, and the status of both.
+"""Reconciles a cluster's backups: the CronJobs, a Job for each SyblineBackup, and the status of both.
 
 A failure becomes a condition and blocks nothing else. The Jobs are the record of what happened; the status keeps the
 last success and the last failure after the Jobs are gone.
 """
 
-from collections.abc import Sequence
+import contextlib
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
-from sybline_operator.cluster.jobs import JobSeen, see_job
+from sybline_operator.cluster.backup_requests import Requests
+from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error, refusal
+from sybline_operator.cluster.jobs import JobSeen, component_of, see_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.manifests.backup import BACKUP, CRON_JOB, JOB, cron_job, requested_job
+from sybline_operator.manifests.backup import BACKUP, CRON_JOB, JOB, VERIFY, cron_job, requested_job, verify_cron_job
 from sybline_operator.manifests.common import Wanted
-from sybline_operator.names import BACKUP_KIND, GROUP, VERSION, Names
+from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.resource.backup import Backup
-from sybline_operator.status import Condition, has_changed
+from sybline_operator.status import Condition
 
 CONDITION: Final = "BackedUp"
-_REQUEST: Final = (f"{GROUP}/{VERSION}", BACKUP_KIND)
-_FINISHED: Final = ("Completed", "Failed")
+VERIFIED: Final = "BackupVerified"
 _RESULT_FIELDS: Final = {
     "id": "id",
     "time": "time",
@@ -41,15 +43,19 @@ class BackupReport:
     """The backups' part of a cluster's status."""
 
     status: Json | None
-    condition: Condition
+    conditions: tuple[Condition, ...]
     is_running: bool = False  # Pods of Jobs are not watched, so they must be polled.
+    invalid: str = ""  # Why the API server finds a schedule invalid.
 
 
-_NOT_ASKED: Final = BackupReport(None, Condition(CONDITION, False, "NotAsked", "spec.backup is not set"))
+_NOT_VERIFIED: Final = Condition(VERIFIED, False, "NotAsked", "spec.backup.verifySchedule is not set")
+_NOT_ASKED: Final = BackupReport(
+    None, (Condition(CONDITION, False, "NotAsked", "spec.backup is not set"), _NOT_VERIFIED)
+)
 
 
 class Backups:
-    """The backups of one cluster, during one reconcile."""
+    """The backups of one cluster, during one reconcile. Its methods raise ApiError without an API server."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, before: Json, *, now: str) -> None:
         """`before` is status.backup."""
@@ -58,97 +64,126 @@ class Backups:
         self._names = wanted.names
         self._before = before
         self._now = now
+        self._requests = Requests(api, wanted.names, now)
+        self._rejected: dict[str, ApiError] = {}  # by component
 
-    def reconcile(self, *, is_bootstrapped: bool, is_available: bool) -> BackupReport:
-        """Apply `spec.backup`, and report.
-
-        Raises:
-            ApiError: the API server does not respond.
-        """
+    def reconcile(self, *, is_bootstrapped: bool, is_available: bool, too_old: str) -> BackupReport:
+        """Apply `spec.backup`, and report. `too_old` says why the members have no online backup, or is empty."""
         backup = self._wanted.spec.backup
         if backup is None:
-            hold_requests(self._api, self._names, self._now, "NotConfigured", "the cluster has no spec.backup")
-            self._delete_schedule()
+            self._requests.hold("NotConfigured", "the cluster has no spec.backup")
+            for component in (BACKUP, VERIFY) if self._before else (BACKUP,):
+                self._delete_schedule(component)
             return _NOT_ASKED
         jobs: list[JobSeen] = []
-        rejected = ""
-        try:
+        with self._noting_rejection(BACKUP):
             jobs = self._list_jobs()
-            self._serve_requests(backup, jobs, is_available=is_available)
-            if not backup.schedule:
-                self._delete_schedule()
-            elif is_bootstrapped:
-                self._apply_schedule(backup, jobs)
+            self._serve_requests(backup, jobs, is_available=is_available, too_old=too_old)
+            self._follow_up(jobs)
+        verifying = verify_cron_job(self._wanted, backup, has_backup=bool(self._before.get("lastSuccess")))
+        for component, desired in ((BACKUP, cron_job(self._wanted, backup)), (VERIFY, verifying)):
+            with self._noting_rejection(component):
+                if not desired["spec"]["schedule"]:
+                    self._delete_schedule(component)
+                elif is_bootstrapped:
+                    self._apply_schedule(desired, [job for job in jobs if job.component == component])
+        max_age_s = int(backup.max_age.total_seconds()) if backup.schedule else None
+        return self._report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
+
+    def report(self) -> BackupReport:
+        """Report without acting, for a cluster that is paused or has an invalid spec. Its CronJobs go on."""
+        self._requests.hold("ClusterPaused", "the cluster is paused or its spec is invalid")
+        if not self._before:
+            return _NOT_ASKED
+        jobs = self._list_jobs()
+        is_verified = "lastVerification" in self._before or any(job.component == VERIFY for job in jobs)
+        return self._report(jobs, self._before.get("maxAgeSeconds"), is_verified=is_verified)
+
+    @contextlib.contextmanager
+    def _noting_rejection(self, component: str) -> Iterator[None]:
+        try:
+            yield
         except ApiError as error:
             if not is_object_error(error):
                 raise
-            rejected = str(error)
-        return self._report(jobs, int(backup.max_age.total_seconds()) if backup.schedule else None, rejected)
+            self._rejected[component] = error
 
-    def report(self) -> BackupReport:
-        """Report without acting, for a cluster that is paused or has an invalid spec. Its CronJob goes on."""
-        hold_requests(
-            self._api, self._names, self._now, "ClusterPaused", "the cluster is paused or its spec is invalid"
+    def _report(self, jobs: Sequence[JobSeen], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
+        status = self._status([job for job in jobs if job.component == BACKUP], max_age_s)
+        verifications = [
+            {"finishedAt": job.finished_at, "id": job.result.get("id", ""), "message": job.problem}
+            for job in jobs
+            if job.component == VERIFY and (job.phase == "Failed" or job.result)
+        ]
+        status["lastVerification"] = (
+            _newest(verifications, self._before.get("lastVerification")) if is_verified else None
         )
-        return self._report(self._list_jobs(), self._before.get("maxAgeSeconds"), "") if self._before else _NOT_ASKED
-
-    def _report(self, jobs: Sequence[JobSeen], max_age_s: int | None, rejected: str) -> BackupReport:
-        status = self._status(jobs, max_age_s)
-        running = [job for job in jobs if job.phase == "Running"]
-        failing = rejected or next((job.problem for job in running if job.problem), "")
-        return BackupReport(status, self._condition(status, failing), bool(running))
+        running = [job for job in jobs if job.phase == "Running" or job.is_held_open]
+        failing = {job.component: job.problem for job in running if job.problem and job.phase == "Running"}
+        failing |= {component: str(error) for component, error in self._rejected.items()}
+        verified = _verified(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
+        invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
+        conditions = self._condition(status, failing.get(BACKUP, "")), verified
+        return BackupReport(status, conditions, bool(running), "; ".join(invalid))
 
     def _list_jobs(self) -> list[JobSeen]:
-        names = self._names
-        found = self._api.list(*JOB, names.namespace, names.selector)
+        api, names = self._api, self._names
+        found = api.list(*JOB, names.namespace, names.selector)
         jobs = [job for job in found if job["metadata"]["name"] != names.restore_job]
-        pods = self._api.list("v1", "Pod", names.namespace, names.component_selector(BACKUP)) if jobs else ()
-        return [see_job(job, pods, BACKUP, self._now) for job in jobs]
+        selectors = map(names.component_selector, sorted({component_of(job) for job in jobs}))
+        pods = [pod for selector in selectors for pod in api.list("v1", "Pod", names.namespace, selector)]
+        return [see_job(api, job, pods, self._now) for job in jobs]
 
-    def _apply_schedule(self, backup: Backup, jobs: Sequence[JobSeen]) -> None:
-        desired = cron_job(self._wanted, backup)
+    def _apply_schedule(self, desired: Json, jobs: Sequence[JobSeen]) -> None:
         apply_if_changed(self._api, self._names, desired)
         for job in jobs:
             is_scheduled = any(each["kind"] == CRON_JOB[1] for each in job.body["metadata"].get("ownerReferences", ()))
             if is_scheduled and _is_stuck_with_old_spec(job, desired["spec"]["jobTemplate"]):
                 job.delete(self._api)  # It would block the schedule until its timeout.
 
-    def _delete_schedule(self) -> None:
+    def _delete_schedule(self, component: str) -> None:
         try:
-            delete_ours(self._api, self._wanted, *CRON_JOB, self._names.backup_cron_job)
+            delete_ours(self._api, self._wanted, *CRON_JOB, self._names.cron_job(component))
         except ApiError as error:
             if error.status != HTTPStatus.FORBIDDEN:  # An operator that may not manage CronJobs has created none.
                 raise
 
-    def _serve_requests(self, backup: Backup, jobs: Sequence[JobSeen], *, is_available: bool) -> None:
+    def _serve_requests(self, backup: Backup, jobs: Sequence[JobSeen], *, is_available: bool, too_old: str) -> None:
         """Report on each SyblineBackup, and start the oldest one if no backup is running."""
         by_name = {job.name: job for job in jobs}
-        running = next((job.name for job in jobs if job.phase == "Running"), "")
-        for request in _open_requests(self._api, self._names):
+        running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
+        for request in self._requests.unfinished:
             desired = requested_job(self._wanted, backup, request)
-            name = desired["metadata"]["name"]
+            name, report = desired["metadata"]["name"], partial(self._requests.report, request)
             if (job := by_name.get(name)) is not None:
                 if _is_stuck_with_old_spec(job, desired):
                     job.delete(self._api)
                 reach("before-ReportBackup")
-                status = _request_status(job.phase, job.phase, job.problem, job=name, **_result(job))
+                place = {"location": job.result.get("location"), "clusterUid": job.result.get("cluster_uid")}
+                report(job.phase, job.phase, job.problem, job=name, **_result(job), **place)
+            elif too_old:
+                report("Failed", Refusal.MEMBERS_TOO_OLD, too_old)
             elif running:
-                status = _request_status("Pending", "AnotherBackupRuns", f"waiting for the Job {running}")
+                report("Pending", "AnotherBackupRuns", f"waiting for the Job {running}")
             elif not is_available:
-                status = _request_status("Pending", "ClusterNotAvailable", "waiting for the cluster to be available")
+                report("Pending", "ClusterNotAvailable", "waiting for the cluster to be available")
+            elif (error := refusal(partial(self._api.create, desired))) is not None:
+                report("Pending", "JobRejected", str(error))
             else:
-                status, running = self._start(desired), name
-            _write_request_status(self._api, request, status, self._now)
+                reach("after-CreateBackupJob")
+                running = name
+                report("Running", "Running", "", job=name)
 
-    def _start(self, job: Json) -> Json:
-        try:
-            self._api.create(job)
-        except ApiError as error:
-            if not is_object_error(error):
-                raise
-            return _request_status("Pending", "JobRejected", str(error))
-        reach("after-CreateBackupJob")
-        return _request_status("Running", "Running", "", job=job["metadata"]["name"])
+    def _follow_up(self, jobs: Sequence[JobSeen]) -> None:
+        """Expire the requests whose backups are gone, and end the Jobs that only a sidecar keeps running."""
+        awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
+        for job in jobs:
+            self._requests.expire(job.result, since=self._before.get("since", self._now))
+            field = "lastSuccess" if job.phase == "Completed" else "lastFailure"
+            recorded = self._before.get("lastVerification" if job.component == VERIFY else field) or {}
+            is_reported = recorded.get("finishedAt", "") >= job.finished_at or not (job.result or job.problem)
+            if job.is_held_open and is_reported and job.name not in awaited:
+                job.delete(self._api)
 
     def _status(self, jobs: Sequence[JobSeen], max_age_s: int | None) -> Json:
         successes = [{**_result(job), "finishedAt": job.finished_at} for job in jobs if job.phase == "Completed"]
@@ -176,27 +211,10 @@ class Backups:
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))
 
 
-def hold_requests(api: KubernetesApi, names: Names, now: str, reason: str, text: str) -> None:
-    """Report on each unfinished SyblineBackup of a cluster why it is not served.
-
-    Raises:
-        ApiError: the API server does not respond.
-    """
-    for request in _open_requests(api, names):
-        _write_request_status(api, request, _request_status("Pending", reason, text), now)
-
-
-def _open_requests(api: KubernetesApi, names: Names) -> list[Json]:
-    try:
-        found = api.list(*_REQUEST, names.namespace, {})
-    except ApiError as error:
-        if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):  # CRDs and RBAC may be upgraded separately.
-            return []
-        raise
-    own = (each for each in found if each["spec"]["cluster"]["name"] == names.cluster)
-    unfinished = (each for each in own if each.get("status", {}).get("phase") not in _FINISHED)
-    requests = (each for each in unfinished if "deletionTimestamp" not in each["metadata"])
-    return sorted(requests, key=lambda each: each["metadata"]["creationTimestamp"])
+def too_old_for_backups(seen: Observed) -> str:
+    """Return why members cannot be backed up, or "". The others could, but a backup before an upgrade must not wait."""
+    old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
+    return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""
 
 
 def _is_stuck_with_old_spec(job: JobSeen, desired: Json) -> bool:
@@ -216,20 +234,12 @@ def _rough_age(seconds: float) -> str:
     return f"{seconds // _HOUR_S:.0f}h" if seconds >= _HOUR_S else "<1h"
 
 
-def _request_status(phase: str, reason: str, message: str, **more: object) -> Json:
-    condition = {"type": "Ready", "status": str(phase == "Completed"), "reason": reason, "message": message}
-    return {"phase": phase, "message": message, **more, "conditions": [condition]}
-
-
-def _write_request_status(api: KubernetesApi, request: Json, status: Json, now: str) -> None:
-    about, before = request["metadata"], request.get("status", {})
-    [condition], [old] = status["conditions"], before.get("conditions") or [{}]
-    condition["lastTransitionTime"] = old["lastTransitionTime"] if old.get("status") == condition["status"] else now
-    condition["observedGeneration"] = about["generation"]
-    if not has_changed(status, before):
-        return
-    try:
-        api.patch_status(*_REQUEST, about["namespace"], about["name"], status, version=about["resourceVersion"])
-    except ApiError as error:
-        if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):  # Its change starts another reconcile.
-            raise
+def _verified(status: Json, *, is_asked: bool, failing: str) -> Condition:
+    last = status["lastVerification"]
+    if not is_asked:
+        return _NOT_VERIFIED
+    if failing := failing or (last and last["message"]):
+        return Condition(VERIFIED, False, Refusal.VERIFICATION_FAILED, failing)
+    if not last:
+        return Condition(VERIFIED, False, "NotVerifiedYet", "no verification has completed yet")
+    return Condition(VERIFIED, True, "Verified", f"the backup {last['id']} restores")

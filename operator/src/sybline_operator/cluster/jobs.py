@@ -1,17 +1,22 @@
-"""Reads the outcome of a backup or restore Job from its status and the termination messages of its pods."""
+"""Reads the outcome of a Job from its status and the termination messages of its pods."""
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Final, Literal
 
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
+from sybline_operator.cluster.past_events import last_event
 from sybline_operator.cluster.pod_trouble import container_status, pod_trouble
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.manifests.backup import JOB
+from sybline_operator.manifests.backup import BACKUP, JOB
 from sybline_operator.names import TEMPLATE_ANNOTATION
+
+_MOUNT_S: Final = 20.0  # A kubelet that has yet to see a new Secret fails to mount it for a moment.
+_BEFORE_CAUSE: Final = re.compile(r'.*Error creating: (pods "[^"]*" is forbidden: )?')  # The name differs each time.
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,10 +28,15 @@ class JobSeen:
     finished_at: str = ""
     result: Json = field(default_factory=dict)  # What the command reported. Empty if its pod is gone.
     problem: str = ""  # Why it failed or, while it runs, why its pod cannot start or its last attempt failed.
+    is_held_open: bool = False  # The command has ended, and an injected sidecar keeps the Job running.
 
     @property
     def name(self) -> str:
         return str(self.body["metadata"]["name"])
+
+    @property
+    def component(self) -> str:
+        return component_of(self.body)
 
     def is_made_like(self, desired: Json) -> bool:
         """Return whether its pods are those of a Job or a Job template that was built from the current spec."""
@@ -39,9 +49,19 @@ class JobSeen:
         api.delete(*JOB, about["namespace"], about["name"], uid=about["uid"])
 
 
-def see_job(job: Json, pods: Sequence[Json], container: str, now: str) -> JobSeen:
-    """Return the outcome of a Job. List `pods` after reading it; they may include those of other Jobs."""
-    uid = job["metadata"]["uid"]
+def component_of(job: Json) -> str:
+    """Return what a Job does, which is also the name of its container."""
+    labels = job.get("spec", {}).get("template", {}).get("metadata", {}).get("labels", {})
+    return str(labels.get("app.kubernetes.io/component", BACKUP))
+
+
+def see_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> JobSeen:
+    """Return the outcome of a Job. List `pods` after reading it; they may include those of other Jobs.
+
+    Raises:
+        ApiError: the API server does not respond.
+    """
+    uid, container = job["metadata"]["uid"], component_of(job)
     own = [pod for pod in pods if any(each["uid"] == uid for each in pod["metadata"].get("ownerReferences", ()))]
     own.sort(key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True)
     conditions = {
@@ -50,22 +70,51 @@ def see_job(job: Json, pods: Sequence[Json], container: str, now: str) -> JobSee
     if done := conditions.get("Complete"):
         results = (_report(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded")
         return JobSeen(job, "Completed", done["lastTransitionTime"], next(results, {}))
+    # Only the command's own container counts. A sidecar may run on, or fail after it.
+    failed, ended = conditions.get("Failed"), _ended(own[0], container) if own else {}
+    is_held_open = bool(ended) and not failed and _has_running_container(own[0])
+    if ended.get("exitCode") == 0 and (is_held_open or failed):
+        return JobSeen(job, "Completed", ended["finishedAt"], _report(own[0], container), is_held_open=is_held_open)
     problems = (_report(pod, container).get("error") or pod_trouble(pod, container) for pod in own)
-    problem = str(next(filter(None, problems), ""))[: limits.STATUS_TEXT_CHARACTERS_MAX]
-    if failed := conditions.get("Failed"):
+    problem = str(next(filter(None, problems), "") or _why_not_started(api, job, own, now))
+    problem = problem[: limits.STATUS_TEXT_CHARACTERS_MAX]
+    if is_held_open:
+        return JobSeen(job, "Failed", ended["finishedAt"], problem=problem, is_held_open=True)
+    if failed:
         return JobSeen(job, "Failed", failed["lastTransitionTime"], problem=problem or failed.get("message", "failed"))
     has_started = any(pod["status"].get("phase") != "Pending" for pod in own)
-    if (
-        not (problem or has_started)
-        and seconds_between(job["metadata"].get("creationTimestamp", now), now) > limits.START_S
-    ):
+    if not (problem or has_started) and _age_s(job, now) > limits.START_S:
         problem = f"no pod has started: see the events of the Job {job['metadata']['name']} and its pod"
     return JobSeen(job, "Running", problem=problem)
 
 
+def _why_not_started(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> str:
+    """Return why Kubernetes rejects a Job's pod or cannot mount its volumes, or ""."""
+    about = job["metadata"]
+    if not pods and (event := last_event(api, about["namespace"], about["uid"], "FailedCreate")):
+        return f"the pod of the Job {about['name']} is rejected: {_BEFORE_CAUSE.sub('', event)}"
+    if pods and pods[0]["status"].get("phase") == "Pending" and _age_s(pods[0], now) > _MOUNT_S:
+        event = last_event(api, about["namespace"], pods[0]["metadata"]["uid"], "FailedMount")
+        return "" if "timed out" in event else event
+    return ""
+
+
+def _age_s(found: Json, now: str) -> float:
+    return seconds_between(found["metadata"].get("creationTimestamp", now), now)
+
+
+def _ended(pod: Json, container: str) -> Json:
+    return container_status(pod, container).get("state", {}).get("terminated") or {}
+
+
+def _has_running_container(pod: Json) -> bool:
+    """Return whether a container has not ended. Native sidecars are init containers, which Kubernetes stops itself."""
+    return any("terminated" not in each.get("state", {}) for each in pod["status"].get("containerStatuses", ()))
+
+
 def _report(pod: Json, container: str) -> Json:
     """Return the command's result file. Without one, the termination message is the end of the log."""
-    text = container_status(pod, container).get("state", {}).get("terminated", {}).get("message", "").strip()
+    text = _ended(pod, container).get("message", "").strip()
     try:
         found = json.loads(text)
     except ValueError:

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
-from http import HTTPStatus
 from typing import Final
 
 from sybline.addresses import join_address
@@ -20,6 +19,7 @@ from sybline_operator.cluster.broker_admin import BrokerAdmin, Credentials
 from sybline_operator.cluster.claims import read_claims, recorded
 from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.cluster.past_events import last_event
 from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, pod_trouble
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.json_object import Json
@@ -102,6 +102,7 @@ def observe(
             locked_out=_locked_out(names, credentials, admin) if targets else "",
             foreign_object=foreign_object,
             bootstrapped_uid=bootstrapped_uid,
+            last_backup=_last_backup(status),
             outside_address=None if service is None else outside_address(service),
             is_open=service is not None and is_open(service),
             was_open=was_open(status),
@@ -175,17 +176,14 @@ def _dry_run_recreation(api: KubernetesApi, found: Json) -> str:
     return ""
 
 
+def _last_backup(status: Json) -> str:
+    taken = (status.get("backup") or {}).get("lastSuccess") or {}
+    return str(taken.get("id") or (status.get("restoredFrom") or {}).get("backup", ""))
+
+
 def _create_error(api: KubernetesApi, namespace: str, workload_uid: str) -> str:
-    """Return why the StatefulSet last failed to create a pod or claim, or "". Only its events have the reason."""
-    fields = {"involvedObject.uid": workload_uid, "reason": "FailedCreate"}
-    try:
-        events = api.list("v1", "Event", namespace, {}, fields=fields)
-    except ApiError as error:
-        if error.status != HTTPStatus.FORBIDDEN:
-            raise
-        return ""  # The operator still has the RBAC rules of an earlier version.
-    last = max(events, key=lambda each: (each.get("lastTimestamp") or "", each["metadata"]["name"]), default={})
-    return str(last.get("message", "")).rpartition("failed error: ")[2]
+    """Return why the StatefulSet last failed to create a pod or claim, or ""."""
+    return last_event(api, namespace, workload_uid, "FailedCreate").rpartition("failed error: ")[2]
 
 
 def _settings_file(api: KubernetesApi, names: Names) -> str:

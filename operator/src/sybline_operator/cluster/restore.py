@@ -89,7 +89,7 @@ class Restore:
         if not is_ours(found, names):
             return Plan(waiting=f"the Job {names.restore_job} has another owner", refusal=Refusal.FOREIGN_OBJECT)
         pods = api.list("v1", "Pod", names.namespace, names.component_selector(RESTORE))
-        job = see_job(found, pods, RESTORE, self._now)
+        job = see_job(api, found, pods, self._now)
         if job.phase == "Completed" and job.result:
             self._finish(claim, job.result)
             return Plan(waiting="the first disk is ready")

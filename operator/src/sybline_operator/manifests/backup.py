@@ -1,19 +1,26 @@
-"""Builds the Jobs that take and restore backups. Only they get the S3 credentials; members never do (ADR-0018)."""
+"""Builds the Jobs that take, verify and restore backups. Only they get the S3 credentials (ADR-0018)."""
 
+from datetime import timedelta
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted, digest, metadata, pod_metadata
+from sybline_operator.kubernetes_values import is_more
+from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata, pod_metadata
 from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, DATA_DIRECTORY, PEER_DIRECTORY, SECRET_KEY
 from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD, pepper_variables
 from sybline_operator.names import BACKUP_KIND, CLIENT_PORT, GROUP, RESTORE_ANNOTATION, TEMPLATE_ANNOTATION, VERSION
 from sybline_operator.resource.backup import S3, Backup, RestoreSource
+from sybline_operator.resource.pod_rules import APPARMOR_PREFIX
 
 JOB: Final = ("batch/v1", "Job")
 CRON_JOB: Final = ("batch/v1", "CronJob")
 BACKUP: Final = "backup"  # a component, and the name of its container
+VERIFY: Final = "verify"
 RESTORE: Final = "restore"
-_DEFAULT_RESOURCES: Final[Json] = {"requests": {"cpu": "50m", "memory": "128Mi"}}
+_DEFAULT_REQUESTS: Final = {"cpu": "50m", "memory": "128Mi"}
+# These annotations of members name their container or their ports.
+_MEMBERS_ONLY: Final = (APPARMOR_PREFIX, "prometheus.io/", DEFAULT_CONTAINER_ANNOTATION)
+_KEYS: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _MOUNTED: Final = "/etc/sybline"  # each volume under its name
 _RESULT: Final = "--result-file=/dev/termination-log"  # The operator reads it from the pod's status.
 _RETRIES: Final = 2
@@ -23,15 +30,27 @@ _LATE_START_S: Final = 3_600  # Without a deadline, a CronJob that has missed 10
 
 def cron_job(wanted: Wanted, backup: Backup) -> Json:
     """Return the CronJob for the schedule."""
-    job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, is_full=False))
+    job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, []))
+    return _cron_job(wanted, backup, job, backup.schedule, is_suspended=backup.suspend)
+
+
+def verify_cron_job(wanted: Wanted, backup: Backup, *, has_backup: bool) -> Json:
+    """Return the CronJob that verifies the backup which a restore would choose. It waits for the first backup."""
+    arguments = [BACKUP, VERIFY, f"--from={backup.s3.url}", f"--source-cluster={wanted.names.cluster_id}"]
+    spec = _job_spec(_pod(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
+    job = _job(wanted, wanted.names.cron_job(VERIFY), spec)
+    return _cron_job(wanted, backup, job, backup.verify_schedule, is_suspended=backup.suspend or not has_backup)
+
+
+def _cron_job(wanted: Wanted, backup: Backup, job: Json, schedule: str, *, is_suspended: bool) -> Json:
     return {
         "apiVersion": CRON_JOB[0],
         "kind": CRON_JOB[1],
-        "metadata": metadata(wanted, wanted.names.backup_cron_job),
+        "metadata": metadata(wanted, job["metadata"]["name"]),
         "spec": {
-            "schedule": backup.schedule,
+            "schedule": schedule,
             "timeZone": backup.time_zone,
-            "suspend": backup.suspend,
+            "suspend": is_suspended,
             "concurrencyPolicy": "Forbid",
             "startingDeadlineSeconds": _LATE_START_S,
             "successfulJobsHistoryLimit": 1,
@@ -47,7 +66,8 @@ def cron_job(wanted: Wanted, backup: Backup) -> Json:
 def requested_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     """Return the Job of a SyblineBackup, which owns it."""
     about = request["metadata"]
-    spec = _backup_spec(wanted, backup, is_full=request["spec"].get("full", False))
+    flags = [flag for field, flag in (("full", "--full"), ("pinned", "--pin")) if request["spec"].get(field)]
+    spec = _backup_spec(wanted, backup, flags)
     job = _job(wanted, wanted.names.backup_job(about["uid"]), {**spec, "ttlSecondsAfterFinished": _FINISHED_JOB_S})
     owner = {"apiVersion": f"{GROUP}/{VERSION}", "kind": BACKUP_KIND, "name": about["name"], "uid": about["uid"]}
     job["metadata"]["ownerReferences"] = [{**owner, "controller": True}]
@@ -83,7 +103,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
         RESTORE,
         f"--from={s3.url}",
         f"--backup={source.backup}",
-        *([f"--source-cluster={source.cluster_id}"] if source.cluster_id else []),
+        *([f"--source-cluster={cluster}"] if (cluster := _source_cluster(wanted, source)) else []),
         f"--if-none={source.if_none.lower()}",
         f"--voters={voters}",
         "--skip-if-restored",
@@ -95,23 +115,40 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
     pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
     pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
     pod["containers"][0]["env"] += pepper_variables(wanted)
-    return _job(wanted, names.restore_job, {"backoffLimit": _RETRIES, "template": template})
+    return _job(wanted, names.restore_job, _job_spec(template, source.timeout))
+
+
+def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
+    """Return whose backups a restore may take: its own, unless the spec names a backup, cluster or location."""
+    if source.cluster_id or source.backup != "latest":
+        return source.cluster_id
+    own = wanted.spec.backup and wanted.spec.backup.s3
+    if source.s3 is None or (
+        own and (source.s3.url.rstrip("/"), source.s3.endpoint) == (own.url.rstrip("/"), own.endpoint)
+    ):
+        return wanted.names.cluster_id
+    return "*" if source.if_none == "Empty" else ""  # With Empty, the command takes no other cluster's unless asked.
+
+
+def _job_spec(template: Json, timeout: timedelta) -> Json:
+    return {"backoffLimit": _RETRIES, "activeDeadlineSeconds": int(timeout.total_seconds()), "template": template}
 
 
 def _job(wanted: Wanted, name: str, spec: Json) -> Json:
     """Return a Job. Its annotation shows whether it was made from the current spec, because a Job is immutable."""
-    about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"]["spec"])})
+    about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"])})
     return {"apiVersion": JOB[0], "kind": JOB[1], "metadata": about, "spec": spec}
 
 
-def _backup_spec(wanted: Wanted, backup: Backup, *, is_full: bool) -> Json:
+def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
     spec, names = wanted.spec, wanted.names
     arguments = [
         BACKUP,
         f"--to={backup.s3.url}",
         f"--keep={backup.keep}",
         f"--rate={backup.rate_mib_per_second}",
-        *(["--full"] if is_full else []),
+        *([f"--keep-for={backup.keep_for}"] if backup.keep_for else []),
+        *flags,
         # Each member by itself, because a backup is incremental only if it reads the same member again.
         *(f"--server={names.peer_host(names.pod(ordinal))}:{CLIENT_PORT}" for ordinal in range(spec.replicas)),
         "--user=$(ADMIN_USERNAME)",
@@ -124,32 +161,69 @@ def _backup_spec(wanted: Wanted, backup: Backup, *, is_full: bool) -> Json:
         if backup.certificate_secret_name:
             arguments += [f"--cert={_MOUNTED}/client/tls.crt", f"--key={_MOUNTED}/client/tls.key"]
             volumes.append(_secret_volume("client", backup.certificate_secret_name))
+    return _job_spec(_pod(wanted, BACKUP, backup.s3, arguments, volumes), backup.timeout)
+
+
+def _reach_store(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
+    """Return the arguments, variables and volumes for a store. Options that are not set need no newer image."""
+    arguments = [f"--endpoint={s3.endpoint}"] if s3.endpoint else []
+    variables: list[Json] = []
+    volumes = []
+    if s3.secret_name:
+        variables += [_secret_variable(key, s3.secret_name, key) for key in _KEYS]
+        variables.append(_secret_variable("AWS_SESSION_TOKEN", s3.secret_name, "AWS_SESSION_TOKEN", optional=True))
+    variables.append({"name": "AWS_DEFAULT_REGION", "value": s3.region})
+    variables.append({"name": "AWS_EC2_METADATA_DISABLED", "value": "true"})  # never borrow the node's credentials
+    if s3.addressing_style:
+        arguments.append(f"--addressing-style={s3.addressing_style.lower()}")
+    if (ca := s3.ca_secret_ref) is not None:
+        volumes.append(_secret_volume("s3-ca", ca.name))
+        variables.append({"name": "AWS_CA_BUNDLE", "value": f"{_MOUNTED}/s3-ca/{ca.key}"})
+    if (key := s3.encryption_key_secret_ref) is not None:
+        volumes.append(_secret_volume("encryption", key.name))
+        volumes[-1]["secret"]["items"] = [{"key": key.key, "path": "key"}]  # so that a missing key is named
+        arguments.append(f"--encryption-key-file={_MOUNTED}/encryption/key")
+    return arguments, variables, volumes
+
+
+def _resources(wanted: Wanted) -> Json:
+    """Return a Job's own resources, or else those that a quota which admits the members demands of it too."""
+    spec = wanted.spec
+    if own := spec.job_template.resources or (spec.backup and spec.backup.resources):
+        return own
+    most = spec.resources.get("limits") or {}
+    requests = {**(spec.resources.get("requests") or {}), **_DEFAULT_REQUESTS}
+    fitting = {name: amount for name, amount in requests.items() if not is_more(amount, most.get(name, amount))}
+    return {**wanted.default_resources(fitting), **({"limits": most} if most else {})}
+
+
+def _pod_metadata(wanted: Wanted, component: str) -> Json:
+    """Return the pod's metadata. It gets few of the members' labels, because a user's Service may select by them."""
+    members, given, own = wanted.spec.pod_template, wanted.spec.job_template, pod_metadata(wanted, component)
+    labels = {key: value for key, value in members.labels.items() if "inject" in key}
+    annotations = {key: value for key, value in members.annotations.items() if not key.startswith(_MEMBERS_ONLY)}
     return {
-        "backoffLimit": _RETRIES,
-        "activeDeadlineSeconds": int(backup.timeout.total_seconds()),
-        "template": _pod(wanted, BACKUP, backup.s3, arguments, volumes),
+        "labels": {**own["labels"], **labels, **given.labels},
+        "annotations": {**own["annotations"], **annotations, **given.annotations},
     }
 
 
 def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
     spec, names = wanted.spec, wanted.names
-    volumes = [_secret_volume("admin", names.admin_secret), *volumes]
-    variables = [
-        _secret_variable("ADMIN_USERNAME", names.admin_secret, "username"),
-        *(_secret_variable(key, s3.secret_name, key) for key in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
-        {"name": "AWS_DEFAULT_REGION", "value": s3.region},
-        {"name": "AWS_EC2_METADATA_DISABLED", "value": "true"},  # never borrow the credentials of the node
-    ]
-    if (ca := s3.ca_secret_ref) is not None:
-        volumes.append(_secret_volume("s3-ca", ca.name))
-        variables.append({"name": "AWS_CA_BUNDLE", "value": f"{_MOUNTED}/s3-ca/{ca.key}"})
+    store_arguments, variables, store_volumes = _reach_store(s3)
+    volumes = [*volumes, *store_volumes]
+    if component != VERIFY:
+        volumes.insert(0, _secret_volume("admin", names.admin_secret))
+        variables.insert(0, _secret_variable("ADMIN_USERNAME", names.admin_secret, "username"))
+    if component == BACKUP:  # A proxy is for the store.
+        variables.append({"name": "no_grpc_proxy", "value": names.peer_host(names.pod(0)).partition(".")[2]})
     container = {
         "name": component,
         "image": wanted.image,
         "imagePullPolicy": spec.image_pull_policy,
-        "args": [*arguments, *([f"--endpoint={s3.endpoint}"] if s3.endpoint else []), _RESULT],
-        "env": variables,
-        "resources": (spec.backup and spec.backup.resources) or _DEFAULT_RESOURCES,
+        "args": [*arguments, *store_arguments, _RESULT],
+        "env": list({each["name"]: each for each in (*variables, *spec.job_template.env)}.values()),
+        "resources": _resources(wanted),
         "securityContext": RESTRICTED,
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "volumeMounts": [
@@ -164,10 +238,11 @@ def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: 
         "tolerations": spec.scheduling.tolerations,
         "nodeSelector": spec.scheduling.node_selector,
         "imagePullSecrets": spec.image_pull_secrets,
+        "serviceAccountName": s3.service_account_name,
         "runtimeClassName": spec.pod_template.runtime_class_name,
     }
     return {
-        "metadata": pod_metadata(wanted, component),
+        "metadata": _pod_metadata(wanted, component),
         "spec": {
             "restartPolicy": "Never",
             "automountServiceAccountToken": False,
@@ -184,5 +259,5 @@ def _secret_volume(name: str, secret: str) -> Json:
     return {"name": name, "secret": {"secretName": secret, "defaultMode": 0o440}}
 
 
-def _secret_variable(name: str, secret: str, key: str) -> Json:
-    return {"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key}}}
+def _secret_variable(name: str, secret: str, key: str, **more: bool) -> Json:
+    return {"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key, **more}}}

@@ -40,6 +40,7 @@ class Refusal(StrEnum):
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
     BACKUP_FAILED = "BackupFailed"  # the last backup failed, or the next one cannot start
     BACKUP_TOO_OLD = "BackupTooOld"
+    VERIFICATION_FAILED = "VerificationFailed"  # the latest backup does not restore, or cannot be checked
     RESTORE_FAILED = "RestoreFailed"  # no member starts until the restore succeeds
     CONSOLE_REFUSED = "ConsoleRefused"
     CONSOLE_UNAVAILABLE = "ConsoleUnavailable"  # its pod is rejected, or cannot start

@@ -199,6 +199,12 @@ def _no_survivor(seen: Observed) -> str:
             "members are ready, so there is a leader, but none responds to the operator: check what is between them, "
             "such as a NetworkPolicy or a service mesh"
         )
+    if _has_only_blank_disks(seen) and seen.last_backup:
+        return (
+            f"all pods have new, empty disks, and the last backup is {seen.last_backup}: unless the old volumes still "
+            "exist, restore it by deleting this resource and its claims, and applying it again with "
+            "spec.bootstrap.from (docs/operations/backup.md)"
+        )
     if _has_only_blank_disks(seen):
         return (
             "all pods have new, empty disks: the messages of this cluster are lost, unless its old volumes still exist;"

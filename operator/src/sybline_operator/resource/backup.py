@@ -7,6 +7,7 @@ from pydantic import Field
 
 from sybline import limits
 from sybline_operator.json_object import Json
+from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.part import Duration, Part, SecretKeyRef, TimeZone
 
 
@@ -16,14 +17,30 @@ class CaRef(SecretKeyRef):
     key: str = "ca.crt"
 
 
+class EncryptionKeyRef(SecretKeyRef):
+    """The key that encrypts backups."""
+
+    key: str = "key"
+
+
+class JobTemplate(Metadata):
+    """Additions to the pods that take, verify and restore backups."""
+
+    env: list[Json] = []
+    resources: Json = {}
+
+
 class S3(Part):
     """A location in S3, and how to reach it."""
 
     url: str
-    secret_name: str
+    secret_name: str = ""
+    service_account_name: str = ""
     endpoint: str = ""  # Empty means Amazon S3.
     region: str = "us-east-1"
+    addressing_style: Literal["Path", "Virtual"] | None = None
     ca_secret_ref: CaRef | None = None
+    encryption_key_secret_ref: EncryptionKeyRef | None = None
 
 
 class Backup(Part):
@@ -31,9 +48,11 @@ class Backup(Part):
 
     s3: S3
     schedule: str = ""  # Empty means only on request.
+    verify_schedule: str = ""
     time_zone: TimeZone = "UTC"
     suspend: bool = False
     keep: int = Field(default=14, ge=1)
+    keep_for: str = ""
     rate_mib_per_second: int = Field(default=limits.BACKUP_MIB_PER_S_DEFAULT, ge=1, alias="rateMiBPerSecond")
     timeout: Duration = timedelta(hours=6)
     max_age: Duration = timedelta(hours=26)
@@ -48,6 +67,7 @@ class RestoreSource(Part):
     backup: str = "latest"
     cluster_id: str = ""
     if_none: Literal["Fail", "Empty"] = "Fail"
+    timeout: Duration = timedelta(hours=6)
 
 
 class Bootstrap(Part):

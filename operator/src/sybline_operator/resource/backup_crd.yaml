@@ -51,11 +51,15 @@ spec:
                   description: Uploads every chunk again, which repairs chunks that were damaged in the store.
                   type: boolean
                   default: false
+                pinned:
+                  description: Keeps the backup until `sybline backup unpin` is run, whatever the retention is.
+                  type: boolean
             status:
               description: Progress and result of the backup.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
-                phase: {type: string, description: "Pending, Running, Completed or Failed. The last two are final."}
+                phase: {type: string, description: "Pending, Running, Completed or Failed. Completed becomes Expired when a later backup finds this one gone."}
                 message: {type: string, description: Why the backup waits or fails.}
                 job: {type: string, description: "The Job, whose log shows the progress. It is deleted a day after it ends."}
                 id: {type: string, description: "Id of the backup, for spec.bootstrap.from.backup."}
@@ -63,9 +67,12 @@ spec:
                 bytes: {type: integer, format: int64, description: Size of the backup.}
                 uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
                 seconds: {type: number, description: Duration of the backup.}
-                warning: {type: string, description: Why expired backups could not be deleted.}
+                warning: {type: string, description: "A problem that did not stop the backup, such as a damaged member."}
+                location: {type: string, description: Where the backup is stored.}
+                clusterUid: {type: string, description: "UID of the cluster that was backed up, as the store has it."}
+                observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
                 conditions:
-                  description: Ready is True once the backup has completed.
+                  description: Ready is True once the backup has completed, and Stalled if it has failed or expired.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -73,7 +80,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, description: True or False.}
                       reason: {type: string, description: "The phase, or what a pending backup waits for."}
                       message: {type: string, description: Why the backup waits or fails.}

@@ -395,7 +395,7 @@ spec:
                   type: object
                   default: {}
                   properties:
-                    labels:
+                    labels: &pod-labels
                       description: Labels of each pod. The operator's own labels cannot be replaced.
                       type: object
                       maxProperties: 64
@@ -404,7 +404,7 @@ spec:
                     annotations:
                       <<: *annotations
                       description: Annotations of each pod.
-                    env:
+                    env: &env
                       description: >-
                         Environment variables of the broker container, such as a proxy or a time zone. Broker settings
                         are rejected here; use spec.config.
@@ -809,12 +809,24 @@ spec:
                     s3: &s3
                       description: Where backups are stored.
                       type: object
-                      required: [url, secretName]
+                      required: [url]
+                      x-kubernetes-validations:
+                        - rule: has(self.secretName) || has(self.serviceAccountName)
+                          message: name the credentials in secretName, or a ServiceAccount with a role in serviceAccountName
                       properties:
                         url: {type: string, maxLength: 512, pattern: '^s3://[A-Za-z0-9][A-Za-z0-9_.-]+(/\S*)?$', description: "The location, as s3://BUCKET/PREFIX. The bucket must exist."}
-                        secretName: &secret-name {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$', description: "Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Only Jobs read it, not members."}
+                        secretName: &secret-name {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$', description: "Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and optionally AWS_SESSION_TOKEN. Only Jobs read it, not members."}
+                        serviceAccountName: {<<: *secret-name, description: "ServiceAccount of the Jobs, for a role through IRSA or EKS Pod Identity. Its pods get no token for the Kubernetes API."}
                         endpoint: {type: string, maxLength: 512, pattern: '^https?://[^\s/@]+(/\S*)?$', description: URL of the S3 server. Defaults to Amazon S3.}
                         region: {type: string, maxLength: 63, pattern: '^[A-Za-z0-9-]+$', default: us-east-1, description: Region of the bucket.}
+                        addressingStyle: {type: string, enum: [Path, Virtual], description: "Whether the bucket is in the path or in the host name. Defaults to Path with an endpoint, otherwise to Virtual."}
+                        encryptionKeySecretRef:
+                          description: Key that encrypts backups before the upload. Without a copy of it, they cannot be restored.
+                          type: object
+                          required: [name]
+                          properties:
+                            name: {<<: *secret-name, description: Name of the Secret.}
+                            key: {type: string, maxLength: 253, pattern: '^[-._a-zA-Z0-9]+$', default: key, description: "Key of the value, which has at least 32 random characters."}
                         caSecretRef:
                           description: CAs that verify the S3 server, instead of the public ones.
                           type: object
@@ -822,7 +834,7 @@ spec:
                           properties:
                             name: {<<: *secret-name, description: Name of the Secret.}
                             key: {type: string, maxLength: 253, pattern: '^[-._a-zA-Z0-9]+$', default: ca.crt, description: Key of the PEM file.}
-                    schedule:
+                    schedule: &schedule
                       description: >-
                         When to back up, as in a CronJob: five fields such as "0 3 * * *", or @daily. If absent, backups
                         are taken only on request.
@@ -831,15 +843,19 @@ spec:
                       x-kubernetes-validations:
                         - rule: self.matches('^(@.+|[^ ]+( +[^ ]+){4})$')
                           message: a schedule has five fields (minute, hour, day, month, weekday), or is a name such as @daily
-                    timeZone: {type: string, maxLength: 64, default: UTC, description: "Time zone of the schedule, such as Europe/Berlin."}
-                    suspend: {type: boolean, default: false, description: Suspends the schedule.}
+                    verifySchedule:
+                      <<: *schedule
+                      description: When to check that the latest backup restores. Each check downloads the whole backup.
+                    timeZone: {type: string, maxLength: 64, default: UTC, description: "Time zone of the schedules, such as Europe/Berlin."}
+                    suspend: {type: boolean, default: false, description: Suspends the schedules.}
                     keep: {type: integer, minimum: 1, maximum: 10000, default: 14, description: "Number of backups to keep, scheduled and requested ones together. Those of a cluster that this one was restored from are never deleted."}
+                    keepFor: {type: string, pattern: '^[1-9][0-9]{0,4}[dh]$', description: "Also keeps every backup that is younger than this, such as 30d."}
                     rateMiBPerSecond: {type: integer, minimum: 1, maximum: 100000, default: 64, description: Rate limit of a backup.}
-                    timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 6h, description: A backup fails after this time.}
+                    timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 6h, description: A backup or a verification fails after this time.}
                     maxAge: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', default: 26h, description: "With a schedule, the condition BackedUp and an alert report a last backup that is older than this. Raise it if you back up less often than daily."}
                     certificateSecretName: {<<: *secret-name, description: "Secret with tls.crt and tls.key for the backup Jobs. Required if tls.clientAuth is Required."}
                     resources:
-                      description: Compute resources of backup and restore Jobs. Defaults to requests of 50m CPU and 128Mi memory.
+                      description: Compute resources of the Jobs, unless jobTemplate has some.
                       type: object
                       properties: *resources
                 bootstrap:
@@ -855,15 +871,33 @@ spec:
                         s3:
                           <<: *s3
                           description: Where the backup is stored. Defaults to backup.s3.
-                        backup: {type: string, maxLength: 64, pattern: '^(latest|[0-9]{8}T[0-9]{6}Z-[0-9]+)$', default: latest, description: "Id of the backup, or latest."}
-                        clusterId: {type: string, maxLength: 253, pattern: '^\S+$', description: "Source cluster as NAMESPACE.NAME, if several share the location. Defaults to this cluster, or else to the only one."}
+                        backup: {type: string, maxLength: 64, pattern: '^(latest|([0-9a-f]{16}/)?[0-9]{8}T[0-9]{6}Z-[0-9]+)$', default: latest, description: "Id of the backup, or latest."}
+                        clusterId: {type: string, maxLength: 253, pattern: '^\S+$', description: "Source cluster as NAMESPACE.NAME. Defaults to this cluster or, if s3 names another location than backup.s3, to the only cluster there."}
                         ifNone:
                           description: >-
-                            What happens if the location has no backup at all. Empty starts an empty cluster, so that
+                            What happens if the location has no backup of this cluster. Empty starts an empty cluster, so that
                             the same manifest serves for the first installation. An unreachable store always fails.
                           type: string
                           enum: [Fail, Empty]
                           default: Fail
+                        timeout: {type: string, pattern: '^[1-9][0-9]{0,4}[hms]$', description: "The Job fails after this time, and the next one resumes its download. Defaults to 6h."}
+                jobTemplate:
+                  description: >-
+                    Additions to the pods that take, verify and restore backups. They also get the annotations of
+                    podTemplate, and its labels that control sidecar injection.
+                  type: object
+                  properties:
+                    labels: *pod-labels
+                    annotations:
+                      <<: *annotations
+                      description: Annotations of each pod.
+                    env:
+                      <<: *env
+                      description: Environment variables, such as HTTPS_PROXY and NO_PROXY. Members are reached without the proxy.
+                    resources:
+                      description: Compute resources. Defaults to the members' limits, and requests of 50m CPU and 128Mi memory.
+                      type: object
+                      properties: *resources
                 paused:
                   description: Pauses reconciliation. Members keep serving.
                   type: boolean
@@ -871,6 +905,7 @@ spec:
             status:
               description: Most recently observed state of the cluster.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 observedGeneration: {type: integer, format: int64, description: Generation of the resource that this status describes.}
                 observedAt: {type: string, format: date-time, description: "When the operator last wrote this status, which it does at least once a minute. If it is older than two minutes, no operator is running, and the status may be wrong."}
@@ -903,13 +938,20 @@ spec:
                         bytes: {type: integer, format: int64, description: Size of the backup.}
                         uploadedBytes: {type: integer, format: int64, description: The part that no earlier backup had stored.}
                         seconds: {type: number, description: Duration of the backup.}
-                        warning: {type: string, description: Why expired backups could not be deleted.}
+                        warning: {type: string, description: "A problem that did not stop the backup, such as a damaged member."}
                     lastFailure:
                       description: The last failed backup.
                       type: object
                       properties:
                         finishedAt: {type: string, format: date-time, description: When its Job ended.}
                         message: {type: string, description: Why it failed.}
+                    lastVerification:
+                      description: The last run of spec.backup.verifySchedule.
+                      type: object
+                      properties:
+                        finishedAt: {type: string, format: date-time, description: When its Job ended.}
+                        id: {type: string, description: The backup that restores. Empty if the verification failed.}
+                        message: {type: string, description: Why it failed. Empty if it succeeded.}
                 restoredFrom:
                   description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.
                   type: object
@@ -1012,8 +1054,8 @@ spec:
                 conditions:
                   description: >-
                     The conditions are Available, Progressing, Degraded, QuorumHealthy, Recovery, TLSReady, SpecValid,
-                    Monitored, Console, MemorySufficient, Paused, and Ready, which summarises the members. Available
-                    is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
+                    Monitored, Console, BackedUp, BackupVerified, MemorySufficient, Paused, Stalled, and Ready, which
+                    summarises the members. Available is True when the cluster serves clients, which a new cluster does once a majority of its members vote.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]

@@ -104,6 +104,8 @@ def _check_backup(spec: ClusterSpec) -> Iterator[str]:
         )
     if (source := spec.bootstrap.source) is not None and source.s3 is None and spec.backup is None:
         yield "spec.bootstrap.from: name the location in s3, or set spec.backup"
+    yield from check_metadata("spec.jobTemplate", spec.job_template)
+    yield from pod_rules.variables("spec.jobTemplate.env", spec.job_template.env)
 
 
 def check_references(spec: ClusterSpec, names: Names) -> None:
@@ -116,6 +118,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
     problems = [
         *pod_rules.own_objects("spec.podTemplate.volumes", extra.volumes, names),
         *pod_rules.own_objects("spec.podTemplate.containers", extra.containers, names),
+        *pod_rules.own_objects("spec.jobTemplate.env", spec.job_template.env, names),
     ]
     named = [("spec.tls.secretName", spec.tls.secret_name)]
     if spec.definitions is not None:
@@ -170,6 +173,7 @@ def _check_resources(spec: ClusterSpec) -> Iterator[str]:
         for container in spec.pod_template.containers
         if container.get("resources")
     ]
+    beside.append(("spec.jobTemplate.resources", spec.job_template.resources))
     for where, resources in (("spec.resources", spec.resources), *beside):
         requests, most = resources.get("requests") or {}, resources.get("limits") or {}
         for name in sorted(requests.keys() & most.keys()):

@@ -33,14 +33,22 @@ spec:
           description: A queue of a SyblineCluster, with its options and bindings.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            # These rules are at the top, because a default that is spelled out or removed is no change. CEL cannot read
+            # the resource's namespace, so the operator copies it into the status.
+            - rule: >-
+                self.spec.cluster.name == oldSelf.spec.cluster.name
+                && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+                == (has(oldSelf.spec.cluster.__namespace__) ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+              message: the cluster cannot be changed; delete the resource and apply it again
+            - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name : self.metadata.name)'
+              message: a queue cannot be renamed; create another SyblineQueue
           properties:
             spec:
               description: Desired state of the queue. Changes that are made in the broker by hand are undone.
               type: object
               required: [cluster]
               x-kubernetes-validations:
-                - rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
-                  message: a queue cannot be renamed; create another SyblineQueue
                 - rule: self.deadLetters == oldSelf.deadLetters
                   message: deadLetters cannot be changed; create another queue
                 - rule: self.deadLetters || !has(self.deadLetterQueue)
@@ -54,9 +62,6 @@ spec:
                   description: The SyblineCluster. It cannot be changed.
                   type: object
                   required: [name]
-                  x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: the cluster cannot be changed; delete the resource and apply it again
                   properties:
                     name:
                       description: Name of the SyblineCluster.
@@ -217,6 +222,7 @@ spec:
             status:
               description: Observed state of the queue. The counts are absent while they are not known.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 queue: {type: string, description: Name of the queue in the broker.}
                 backlog: {type: integer, format: int64, description: Ready plus unacked messages.}
@@ -224,6 +230,8 @@ spec:
                 unacked: {type: integer, format: int64, description: Messages that are delivered and not acked yet.}
                 deadLetters: {type: integer, format: int64, description: Messages in the dead-letter queue.}
                 countsChangedAt: {type: string, format: date-time, description: When the counts were last written.}
+                adoptionChanges: {type: string, description: What the resource changed when it adopted an existing queue.}
+                ownNamespace: {type: string, maxLength: 63, description: "This resource's namespace, for the validation rules."}
                 observedGeneration:
                   description: The generation of the spec that this status describes.
                   type: integer
@@ -239,7 +247,7 @@ spec:
                     time: {type: string, format: date-time, description: When it was repaired.}
                     message: {type: string, description: What was repaired.}
                 conditions:
-                  description: The condition Ready. If it is false, its reason and message say why.
+                  description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will not help.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -247,7 +255,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
                       reason: {type: string, description: The cause in one word.}
                       message: {type: string, description: The cause and the remedy.}

@@ -8,7 +8,7 @@ from pydantic import BeforeValidator, Field
 
 from sybline.addresses import default_amqp_port
 from sybline_operator.json_object import Json
-from sybline_operator.resource.backup import Backup, Bootstrap
+from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.part import Duration, Part, SecretKeyRef, TimeZone
 from sybline_operator.resource.sessions import SecretValue, Sessions, redis_values
@@ -220,6 +220,7 @@ class ClusterSpec(Part):
     tenants: list[Tenant] = []
     backup: Backup | None = None
     bootstrap: Bootstrap = Bootstrap()
+    job_template: JobTemplate = JobTemplate()
     paused: bool = False
 
     @property

@@ -1,5 +1,6 @@
 """The specs of SyblineQueue (`queue_crd.yaml`) and SyblineUser (`user_crd.yaml`), and the rules for tenants."""
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
@@ -55,6 +56,15 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
     if not option.allows(value):
         raise ValueError(f"{where} must be {option.allowed}")
     return value
+
+
+def in_spec_terms(error: Exception) -> str:
+    """Return the broker's text about queue options with the names of a SyblineQueue."""
+    text = str(error)
+    for field, option in QUEUE_OPTIONS.items():
+        if "_" in option.name:
+            text = re.sub(rf"(?<![\w.-]){option.name}(?![\w.:-])", f"spec.{field}", text)
+    return text
 
 
 class PasswordRef(SecretKeyRef):

@@ -31,14 +31,24 @@ spec:
           description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            # These rules are at the top, because a default that is spelled out or removed is no change. CEL cannot read
+            # the resource's namespace, so the operator copies it into the status.
+            - rule: >-
+                self.spec.cluster.name == oldSelf.spec.cluster.name
+                && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+                == (has(oldSelf.spec.cluster.__namespace__) ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '')
+              message: the cluster cannot be changed; delete the resource and apply it again
+            - rule: >-
+                (has(self.spec.username) ? self.spec.username : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace + '.' + self.metadata.name : '')
+                == (has(oldSelf.spec.username) ? oldSelf.spec.username : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace + '.' + self.metadata.name : '')
+              message: a user cannot be renamed; create another SyblineUser
           properties:
             spec:
               description: Desired state of the user. Changes that are made in the broker by hand are undone.
               type: object
               required: [cluster]
               x-kubernetes-validations:
-                - rule: has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)
-                  message: a user cannot be renamed; create another SyblineUser
                 - rule: "!has(self.passwordFrom) || !has(self.rotatePassword)"
                   message: rotatePassword is for generated passwords; with passwordFrom, change that Secret
               properties:
@@ -46,9 +56,6 @@ spec:
                   description: The SyblineCluster. It cannot be changed.
                   type: object
                   required: [name]
-                  x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: the cluster cannot be changed; delete the resource and apply it again
                   properties:
                     name:
                       description: Name of the SyblineCluster.
@@ -148,6 +155,7 @@ spec:
             status:
               description: Observed state of the user.
               type: object
+              default: {observedGeneration: -1}  # kstatus takes a resource without a status for current.
               properties:
                 username: {type: string, description: Name of the user in the broker.}
                 secretName: {type: string, description: Name of the Secret.}
@@ -156,6 +164,8 @@ spec:
                   description: Until when the previous password is accepted. It is absent if there is none.
                   type: string
                   format: date-time
+                adoptionChanges: {type: string, description: What the resource changed when it adopted an existing user.}
+                ownNamespace: {type: string, maxLength: 63, description: "This resource's namespace, for the validation rules."}
                 observedGeneration:
                   description: The generation of the spec that this status describes.
                   type: integer
@@ -171,7 +181,7 @@ spec:
                     time: {type: string, format: date-time, description: When it was repaired.}
                     message: {type: string, description: What was repaired.}
                 conditions:
-                  description: The condition Ready. If it is false, its reason and message say why.
+                  description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will not help.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
@@ -179,7 +189,7 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string, description: Always Ready.}
+                      type: {type: string, description: Ready or Stalled.}
                       status: {type: string, enum: ["True", "False", Unknown], description: Whether it holds.}
                       reason: {type: string, description: The cause in one word.}
                       message: {type: string, description: The cause and the remedy.}

@@ -63,14 +63,17 @@ class _Scaler:
             return keda_pb2.IsActiveResponse(result=await self._is_active(trigger))
 
     async def StreamIsActive(self, request: keda_pb2.ScaledObjectRef, context: _Context) -> None:
-        """Send the current value and then each change. An error ends the stream, and KEDA opens a new one."""
+        """Report each activation. An error ends the stream, and KEDA opens a new one.
+
+        KEDA finds the end of activity by polling. If it is pushed, KEDA before 2.18 scales down despite other triggers.
+        """
         async with _trigger(request, context) as trigger:
-            sent = None
+            was_active = False
             while True:
                 is_active = await self._is_active(trigger)
-                if is_active != sent:
-                    await context.write(keda_pb2.IsActiveResponse(result=is_active))
-                    sent = is_active
+                if is_active and not was_active:
+                    await context.write(keda_pb2.IsActiveResponse(result=True))
+                was_active = is_active
                 await asyncio.sleep(limits.SCALER_STREAM_POLL_S)
 
     async def _is_active(self, trigger: Trigger) -> bool:

@@ -23,6 +23,7 @@ class Outcome:
 
     status: Json = field(default_factory=dict)
     drift: list[str] = field(default_factory=list)  # The manual changes that were undone.
+    adoption: list[str] = field(default_factory=list)  # What was changed in an object that the resource took over.
     events: list[tuple[str, str, str]] = field(default_factory=list)  # type, reason, message
 
 
@@ -92,6 +93,20 @@ class Topology:
                 return policy
         return "Retain"
 
+    def is_from_backup(self, owner: accounts_pb2.Owner) -> bool:
+        """Return whether an object came with a restore or a forced recovery, and no resource has been applied since."""
+        recorded = str(read_owner_data(owner).get("cluster", ""))
+        return bool(recorded) and recorded.rpartition("/")[2] != self.cluster["status"]["clusterUid"]
+
     @property
     def _incarnation(self) -> str:
         return f"{self.cluster['metadata']['uid']}/{self.cluster['status']['clusterUid']}"
+
+
+def read_owner_data(owner: accounts_pb2.Owner) -> Json:
+    """Return the data of an owner that is a resource, or {} for any other."""
+    try:
+        data = json.loads(owner.data) if namespace_of(owner.name) else {}
+    except ValueError:
+        return {}
+    return data if isinstance(data, dict) else {}

@@ -6,10 +6,11 @@ from sybline import limits
 from sybline.definitions.changes import change_queues
 from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions
 from sybline.queue_options import QueueOptions, check_combination, count_messages
+from sybline.role_names import ROLE_PREFIX
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
-from sybline_operator.resource.topology import QueueSpec, Scope, read_options
+from sybline_operator.resource.topology import QueueSpec, Scope, in_spec_terms, read_options
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
@@ -56,6 +57,10 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
         raise NotReady(Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which belongs to its consumers")
     topology.check_owner(resource, found.owner.name if found else "")
     changes = _plan(topology, resource)
+    _check_listed(topology, resource)
+    is_adopting = found is not None and (
+        found.owner.name != resource.owner or "appliedGeneration" not in resource.status
+    )
     if found is None:
         creation = changes.pop(0)
         found = topology.queues[name] = broker.call(creation.method, creation.request).queue
@@ -78,6 +83,21 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
         broker.call(change.method, change.request)
         if resource.was_applied:
             outcome.drift.append(change.text)
+        elif is_adopting:
+            outcome.adoption.append(change.text)
+
+
+def _check_listed(topology: Topology, resource: Resource) -> None:
+    """Reject an access list before the queue is created. The broker would do so afterwards, and leave it open."""
+    has = topology.definitions.queues.get(resource.target, {})
+    known = {
+        *topology.users,
+        *(ROLE_PREFIX + role for role in topology.roles),
+        *(each for side in SIDES for each in has.get(side, ())),
+    }
+    for side in SIDES:
+        if unknown := [entry for entry in resource.spec.get(side) or () if entry not in known]:
+            raise NotReady(Reason.REJECTED, f"spec.{side}: there is no user or role {unknown[0]!r}")
 
 
 def _plan(topology: Topology, resource: Resource) -> list[Change]:
@@ -87,7 +107,7 @@ def _plan(topology: Topology, resource: Resource) -> list[Change]:
         letters_options = read_options(spec.dead_letter_queue, "spec.deadLetterQueue")
         check_combination(options, dead_letters=spec.dead_letters)
     except ValueError as error:
-        raise NotReady(Reason.INVALID_SPEC, str(error)) from error
+        raise NotReady(Reason.INVALID_SPEC, in_spec_terms(error)) from error
     has = current.queues.get(name, {})
     if has and bool(has.get("dead_letters")) != spec.dead_letters:
         text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
@@ -102,7 +122,7 @@ def _plan(topology: Topology, resource: Resource) -> list[Change]:
     try:
         return list(change_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:
-        raise NotReady(Reason.INVALID_SPEC, str(error)) from error
+        raise NotReady(Reason.INVALID_SPEC, in_spec_terms(error)) from error
 
 
 def _keep(definition: Definition, *keys: str) -> Definition:

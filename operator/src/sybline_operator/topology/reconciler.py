@@ -31,6 +31,7 @@ from sybline_operator.topology.resources import (
     Resource,
     namespace_of,
 )
+from sybline_operator.topology.restored_users import hold_back
 from sybline_operator.topology.status import Reporter
 from sybline_operator.topology.user_secret import Listeners
 from sybline_operator.topology.users import apply_user, check_user_scope, confine_user
@@ -103,6 +104,9 @@ class _Reconcile:
         self._reporter = Reporter(self._api, self._now, len(resources))
         self._ends_s = self._index.clock() + limits.TOPOLOGY_RECONCILE_S
         try:
+            wanted = {each.target for each in resources if each.kind != QUEUE_KIND}
+            for name in sorted(self._topology.users.keys() - wanted):  # first, because their logins may be revoked
+                self._hold_back(name)
             return min(self._apply_due(resources), self._collect_orphans(resources))
         except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
             return limits.REQUEUE_S
@@ -170,6 +174,12 @@ class _Reconcile:
             self._may_act()
             outcome = Outcome()
             problem = self._apply(resource, outcome)
+            if (
+                resource.kind != QUEUE_KIND
+                and isinstance(problem, NotReady)
+                and not isinstance(problem, ClusterUnavailable)
+            ):
+                self._hold_back(resource.target)
             if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
                 is_stale = True
                 continue
@@ -219,6 +229,20 @@ class _Reconcile:
         return str(ca)
 
     # --- objects without a resource ---
+    def _hold_back(self, name: str) -> None:
+        """Disable a user from a backup. This needs no list of its namespace, because its resource undoes it."""
+        user = self._topology.users.get(name)
+        if user is None or not self._topology.is_from_backup(user.owner):
+            return
+        self._may_act()
+        try:
+            if not hold_back(self._topology, user):
+                return
+            reason, text = "UserDisabled", f"Disabled the restored user {name} until a SyblineUser is applied to it"
+        except Rejected as error:
+            reason, text = "UserNotDisabled", f"The restored user {name} has no SyblineUser, and can log in: {error}"
+        self._reporter.record_event(self._topology.cluster, "Warning", reason, text)
+
     def _collect_orphans(self, resources: list[Resource]) -> float:
         """Delete or release what has been without a resource for a moment, and return the seconds until more is due.
 
@@ -245,6 +269,9 @@ class _Reconcile:
         """Yield kind, name and owner. What another resource names, as after a rename, is left to that one."""
         wanted = {(each.kind, each.target) for each in resources if self._check_scope(each) is None}
         for kind, name, owner in self._topology.owned():
+            is_held_back = kind != QUEUE_KIND and self._topology.is_from_backup(owner)
+            if is_held_back and self._index.final_policy(self._key, (owner.name, name)) != "Delete":
+                continue  # It stays disabled, and keeps its owner for the resource that may still come.
             if (kind, name) not in wanted and self._topology.is_orphan(kind, name, owner.name):
                 yield kind, name, owner.name
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from http import HTTPStatus
+from typing import Final
 
 import structlog
 
@@ -11,11 +12,14 @@ from sybline_operator.event_recorder import write_event
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.resource.topology import QUEUE_KIND
+from sybline_operator.status import resource_conditions
 from sybline_operator.topology.observed import Outcome
 from sybline_operator.topology.queues import COUNTS
 from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, NotReady, Reason, Resource
 
 log = structlog.get_logger(__name__)
+# Only another spec helps. The other reasons may pass, such as a conflict while a resource is being renamed.
+_STALLING: Final = (Reason.INVALID_SPEC, Reason.NOT_ALLOWED, Reason.SECRET_CONFLICT)
 
 
 class Reporter:
@@ -42,6 +46,9 @@ class Reporter:
         status = self._describe(resource, outcome, problem)
         for event in outcome.events:
             self.record_event(resource.body, *event)
+        if outcome.adoption:
+            status["adoptionChanges"] = "; ".join(outcome.adoption)[: limits.STATUS_TEXT_CHARACTERS_MAX]
+            self.record_event(resource.body, "Warning", "AdoptionChanged", status["adoptionChanges"])
         if outcome.drift:
             text = "; ".join(outcome.drift)[: limits.STATUS_TEXT_CHARACTERS_MAX]
             status["lastDrift"] = {"time": self._now(), "message": text}
@@ -59,16 +66,15 @@ class Reporter:
         return True
 
     def _describe(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> Json:
-        generation, before = resource.metadata["generation"], _ready(resource)
-        value = "False" if problem else "True"
-        ready = {
-            "type": "Ready",
-            "status": value,
-            "reason": str(problem.reason if problem else Reason.APPLIED),
-            "message": str(problem or "")[: limits.STATUS_TEXT_CHARACTERS_MAX],
-            "observedGeneration": generation,
-            "lastTransitionTime": before["lastTransitionTime"] if before.get("status") == value else self._now(),
-        }
+        generation, reason = resource.metadata["generation"], problem.reason if problem else Reason.APPLIED
+        conditions = resource_conditions(
+            resource.body,
+            str(reason),
+            str(problem or ""),
+            is_ready=not problem,
+            is_stalled=reason in _STALLING,
+            now=self._now(),
+        )
         is_queue = resource.kind == QUEUE_KIND
         # Counts that are not known are removed, so that nobody takes an old one for current.
         named = {"queue": resource.target, **dict.fromkeys(COUNTS)} if is_queue else {"username": resource.target}
@@ -76,7 +82,8 @@ class Reporter:
         applied: Json = {"appliedGeneration": generation} if is_applied else {}
         if problem is not None and problem.reason is Reason.NOT_ALLOWED:
             applied["appliedGeneration"] = None  # What the operator revokes is no drift when it is allowed again.
-        return {**named, **outcome.status, **applied, "observedGeneration": generation, "conditions": [ready]}
+        observed = {"ownNamespace": resource.namespace, "observedGeneration": generation, "conditions": conditions}
+        return {**named, **outcome.status, **applied, **observed}
 
     def _are_counts_due(self, resource: Resource) -> bool:
         written = resource.status.get("countsChangedAt")

@@ -57,6 +57,11 @@ class UserSecret:
         return _read_text(self._found, environment.PASSWORD_VARIABLE)
 
     @property
+    def ca(self) -> str:
+        """Return the stored CAs, or "" if there are none."""
+        return _read_text(self._found, environment.CA_VARIABLE)
+
+    @property
     def resource_version(self) -> str:
         return str(self._found["metadata"]["resourceVersion"]) if self._found else ""
 

@@ -14,6 +14,7 @@ from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.topology import Scope, UserSpec
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
+from sybline_operator.topology.restored_users import DISABLED, let_in
 from sybline_operator.topology.user_secret import Listeners, UserSecret, read_given_password
 
 ACTIONS: Final = {  # by field of the spec
@@ -22,7 +23,6 @@ ACTIONS: Final = {  # by field of the spec
     "manage": ("PeekQueue", "PurgeQueue", "RedriveQueue"),
     "configure": ("CreateQueue", "DeleteQueue", "AddRoutingKey", "DeleteRoutingKey"),
 }
-_DISABLED: Final = "DENY"  # The role of a disabled user.
 Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
 
 
@@ -70,17 +70,21 @@ def apply_user(
     allowed = {action: frozenset(getattr(spec, field)) for field, actions in ACTIONS.items() for action in actions}
     owner = topology.build_owner(resource.owner, resource.on_delete)
     is_new_owner = found is not None and found.owner.name != resource.owner
+    restored = found if found is not None and topology.is_from_backup(found.owner) else None
 
-    def send(password: str, version: str) -> None:
+    def send(password: str, version: str, *, is_last: bool = False) -> None:
         request = _build_request(resource, allowed)
         request.owner.CopyFrom(owner)
-        request.expected_owner = found.owner.name if found else ""
+        request.expected_owner = topology.users[name].owner.name if name in topology.users else ""
         request.password, request.password_version = password, version
+        if restored is not None and not is_last:  # Its password may have been revoked since the backup.
+            request.owner.data, request.grace_ms = restored.owner.data, 0
         topology.broker.call("Accounts.ApplyUser", request)
-        topology.users[name] = pb.User(name=name, owner=owner)  # A later resource may name the same user.
+        # A later resource may name the same user.
+        topology.users[name] = pb.User(name=name, owner=request.owner, roles=found.roles if found else ())
 
     drift = list(_find_drift(topology, found, resource, allowed, has_secret=bool(secret.password)))
-    stored = secret.password
+    stored, trusted = secret.password, secret.ca
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
     if stored and (drift or not is_current or not resource.was_applied):
         send(stored, secret.version)
@@ -91,12 +95,23 @@ def apply_user(
     if secret.write(password, listeners):
         reach("after-secret-written")
         send(password, secret.version)
-    if is_new_owner and not resource.was_applied:
+    if restored is not None:
+        let_in(topology, restored, secret.version)
+        send(password, secret.version, is_last=True)
+    if found is not None and is_new_owner and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
+        outcome.adoption += _find_other_permissions(topology, found, resource, allowed)
     if stored and password != stored:
         outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
-    outcome.drift += drift if resource.was_applied else ()
+    if trusted and listeners.ca and not _split_pem(trusted) & _split_pem(listeners.ca):
+        text = f"The cluster has a new CA, as after a restore: restart the pods that read the Secret {secret.name}"
+        outcome.events.append(("Warning", "CaReplaced", text))
+    outcome.drift += drift if resource.was_applied and restored is None else ()
     _describe(topology, found, resource, secret, outcome)
+
+
+def _split_pem(bundle: str) -> set[str]:
+    return {"".join(each.split()) for each in bundle.split("-----END CERTIFICATE-----")} - {""}
 
 
 def _choose_password(api: KubernetesApi, resource: Resource, spec: UserSpec, secret: UserSecret) -> str:
@@ -124,7 +139,7 @@ def _read_allowed(topology: Topology, username: str) -> Allowed:
 
 def _read_roles(user: pb.User) -> set[str]:
     """Return the roles that spec.roles governs."""
-    return set(user.roles) - {own_role(user.name), _DISABLED}
+    return set(user.roles) - {own_role(user.name), DISABLED}
 
 
 def _find_drift(
@@ -137,16 +152,21 @@ def _find_drift(
     if user is None:
         yield f"user {name} was missing"
         return
+    yield from _find_other_permissions(topology, user, resource, allowed)
+    if not user.password_version:
+        yield f"user {name} had another password than its Secret"
+
+
+def _find_other_permissions(topology: Topology, user: pb.User, resource: Resource, allowed: Allowed) -> Iterator[str]:
+    name = user.name
     role = topology.roles.get(own_role(name), pb.Role())
     wanted = {action: names for action, names in allowed.items() if names}
     if _read_allowed(topology, name) != wanted or any(right.deny for right in role.rights):
         yield f"user {name} had other permissions"
-    if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), _DISABLED} or (
+    if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), DISABLED} or (
         own_role(name) not in user.roles
     ):
         yield f"user {name} had the roles [{', '.join(user.roles)}]"
-    if not user.password_version:
-        yield f"user {name} had another password than its Secret"
 
 
 def _describe(
@@ -162,5 +182,5 @@ def _describe(
         "secretVersion": secret.resource_version,
         "previousPasswordUntil": until if user.previous_password_until_ms else None,
     }
-    if _DISABLED in user.roles:
+    if DISABLED in user.roles:
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")

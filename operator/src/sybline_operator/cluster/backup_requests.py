@@ -1,0 +1,73 @@
+"""Reads the SyblineBackups of a cluster, and writes their status."""
+
+from http import HTTPStatus
+from typing import Final
+
+from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.json_object import Json
+from sybline_operator.names import BACKUP_KIND, GROUP, VERSION, Names
+from sybline_operator.status import has_changed, resource_conditions
+
+_REQUEST: Final = (f"{GROUP}/{VERSION}", BACKUP_KIND)
+_IN_VAIN: Final = ("Failed", "Expired")
+_FINISHED: Final = ("Completed", *_IN_VAIN)
+
+
+class Requests:
+    """The SyblineBackups of one cluster, as of one listing, oldest first. Every method may raise ApiError."""
+
+    def __init__(self, api: KubernetesApi, names: Names, now: str) -> None:
+        self._api = api
+        self._now = now
+        try:
+            found = api.list(*_REQUEST, names.namespace, {})
+        except ApiError as error:
+            # CRDs and RBAC may be upgraded separately.
+            if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+                raise
+            found = []
+        own = (each for each in found if each["spec"]["cluster"]["name"] == names.cluster)
+        living = (each for each in own if "deletionTimestamp" not in each["metadata"])
+        self._all = sorted(living, key=lambda each: each["metadata"]["creationTimestamp"])
+        self.unfinished = [each for each in self._all if each.get("status", {}).get("phase") not in _FINISHED]
+
+    def hold(self, reason: str, text: str) -> None:
+        """Report on each unfinished one why it is not served."""
+        for request in self.unfinished:
+            self.report(request, "Pending", reason, text)
+
+    def report(self, request: Json, phase: str, reason: str, message: str, **more: object) -> None:
+        """Write a status if it has changed."""
+        about, before = request["metadata"], request.get("status", {})
+        conditions = resource_conditions(
+            request, reason, message, is_ready=phase == "Completed", is_stalled=phase in _IN_VAIN, now=self._now
+        )
+        status = {"phase": phase, "message": message, **more}
+        status |= {"observedGeneration": about["generation"], "conditions": conditions}
+        if not has_changed(status, before):
+            return
+        try:
+            self._api.patch_status(
+                *_REQUEST, about["namespace"], about["name"], status, version=about["resourceVersion"]
+            )
+        except ApiError as error:
+            if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):  # Its change starts another reconcile.
+                raise
+
+    def expire(self, result: Json, *, since: str) -> None:
+        """Report the backups that are gone, by what a later backup's Job has found in the store.
+
+        Release 0.3.0 recorded neither location nor cluster UID. Its backups count as this cluster's from `since` on.
+        """
+        if not (remaining := result.get("remaining")):
+            return
+        for request in self._all:
+            status = request.get("status", {})
+            if status.get("phase") != "Completed" or not status.get("id"):
+                continue
+            place = status.get("location"), status.get("clusterUid")
+            is_own = place == (result["location"], result["cluster_uid"]) if any(place) else status["time"] >= since
+            index = int(status["id"].partition("-")[2])
+            if is_own and index <= remaining["until"] and index not in remaining["indexes"]:
+                text = f"the backup {status['id']} is no longer in the store; spec.pinned keeps a backup"
+                self.report(request, "Expired", "Expired", text)

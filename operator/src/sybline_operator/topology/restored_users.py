@@ -1,0 +1,43 @@
+"""Keeps a restore from reviving logins: a user from a backup is disabled until a resource is applied to it.
+
+Until then its owner keeps the UID of the cluster that was backed up, so a crash at any point only repeats work.
+"""
+
+import json
+from typing import Final
+
+from sybline.role_names import own_role
+from sybline.v1 import accounts_pb2 as pb
+from sybline_operator.topology.observed import Topology, read_owner_data
+
+DISABLED: Final = "DENY"  # The role of a disabled user.
+_HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which the user was held back.
+_DISABLED_HERE: Final = "disabled"  # In an owner's data: the operator has disabled the user, not an administrator.
+
+
+def hold_back(topology: Topology, user: pb.User) -> bool:
+    """Disable a user from a backup, and return whether it did. It does so once, so that it can be undone."""
+    name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
+    if data.get(_HELD_IN) == cluster_uid:
+        return False
+    is_enabled = DISABLED not in user.roles
+    data |= {_HELD_IN: cluster_uid, _DISABLED_HERE: is_enabled or data.get(_DISABLED_HERE, False)}
+    request = pb.ApplyUserRequest(
+        username=name,
+        owner=pb.Owner(name=user.owner.name, data=json.dumps(data)),
+        expected_owner=user.owner.name,
+        rights=topology.roles.get(own_role(name), pb.Role()).rights,
+        roles=[*(role for role in user.roles if role != own_role(name)), DISABLED],
+    )
+    topology.broker.call("Accounts.ApplyUser", request)
+    user.owner.CopyFrom(request.owner)
+    user.roles.append(DISABLED)
+    return is_enabled
+
+
+def let_in(topology: Topology, user: pb.User, password_version: str) -> None:
+    """Undo `hold_back` for a user that has its Secret's password now, and end the sessions of an older password."""
+    if user.password_version != password_version:
+        topology.broker.call("Accounts.EndSessions", pb.EndSessionsRequest(username=user.name))
+    if read_owner_data(user.owner).get(_DISABLED_HERE) and DISABLED in user.roles:
+        topology.broker.call("Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=DISABLED))

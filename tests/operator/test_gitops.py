@@ -1,0 +1,76 @@
+"""The resources in GitOps tools: the default status for kstatus, and the manual's health check for Argo CD."""
+
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from sybline_operator.json_object import Json
+from sybline_operator.status import resource_conditions
+from tests.operator.kube import CLUSTER, NOW, Kube, reconcile_once
+from tests.operator.resource.test_topology_definitions import SCHEMAS
+from tests.support.needs import missing
+
+PAGE = Path(__file__).parents[2] / "docs/operations/gitops.md"
+
+
+def as_lua(value: object) -> str:
+    if isinstance(value, dict):
+        return (
+            "{" + ",".join(f"[{as_lua(key)}]={as_lua(each)}" for key, each in value.items() if each is not None) + "}"
+        )
+    return "{" + ",".join(map(as_lua, value)) + "}" if isinstance(value, list) else json.dumps(value)
+
+
+def health(kind: str, resource: Json) -> str:
+    """Run the check as Argo CD does: in Lua 5.1, without the string library."""
+    checks = yaml.safe_load(re.search(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)[1])["data"]
+    check = checks[f"resource.customizations.health.sybline.io_{kind}"]
+    script = f"obj = {as_lua(resource)}; string = nil; print((function() {check} end)().status)"
+    lua = shutil.which("lua5.1") or missing("no lua5.1: install Debian's package of this name")
+    return subprocess.run(
+        [lua, "-"], input=script, capture_output=True, text=True, timeout=60, check=True
+    ).stdout.strip()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", sorted(SCHEMAS))
+def test_a_resource_that_the_operator_has_not_seen_is_not_current(kind: str) -> None:
+    status = SCHEMAS[kind]["properties"]["status"]["default"]
+    assert status == {"observedGeneration": -1}
+    assert health(kind, {"metadata": {"generation": 1}, "status": status}) == "Progressing"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "reason", "is_stalled", "expected"),
+    [
+        ("SyblineQueue", "Applied", False, "Healthy"),
+        ("SyblineQueue", "ClusterUnreachable", False, "Progressing"),
+        ("SyblineQueue", "NotAllowed", True, "Degraded"),
+        ("SyblineUser", "Conflict", False, "Degraded"),
+        ("SyblineUser", "ClusterPaused", False, "Suspended"),
+        ("SyblineBackup", "Running", False, "Progressing"),
+        ("SyblineBackup", "Expired", True, "Degraded"),
+    ],
+)
+def test_the_health_of_queues_users_and_backups(kind: str, reason: str, is_stalled: bool, expected: str) -> None:
+    resource = {"metadata": {"generation": 1}}
+    conditions = resource_conditions(resource, reason, "", is_ready=reason == "Applied", is_stalled=is_stalled, now=NOW)
+    assert health(kind, {**resource, "status": {"observedGeneration": 1, "conditions": conditions}}) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("spec", "stalled", "expected"),
+    [({}, "False", "Progressing"), ({"paused": True}, "False", "Suspended"), ({"replicas": 2}, "True", "Degraded")],
+)
+def test_the_health_of_a_cluster(kube: Kube, spec: Json, stalled: str, expected: str) -> None:
+    kube.objects[CLUSTER]["spec"] = spec
+    for _ in range(2):  # This API server counts the changed spec only with the first write.
+        told = reconcile_once(kube)
+    assert (told["Stalled"]["status"], health("SyblineCluster", kube.objects[CLUSTER])) == (stalled, expected)
