@@ -74,7 +74,7 @@ def test_variables_are_read_as_people_save_them(server: FaultyS3, saved: str) ->
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_credentials_file_from_windows_is_read(server: FaultyS3, tmp_path: Path, encoding: str) -> None:
-    text = '[default]\r\naws_access_key_id = "the-id"\r\naws_secret_access_key = the-secret\r\n'
+    text = '[default]\r\naws_access_key_id = "the-id"  # of Ann\r\naws_secret_access_key = the-secret ; new\r\n'
     (tmp_path / "credentials").write_bytes(text.encode(encoding))
     connect(server, *KEYS, AWS_SHARED_CREDENTIALS_FILE=str(tmp_path / "credentials")).put("one", b"")
     assert "Credential=the-id/" in server.requests[0].headers["authorization"]

@@ -23,7 +23,8 @@ _SECRETS: Final = (
 )
 _FILES: Final = {"AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials", "AWS_CONFIG_FILE": "~/.aws/config"}
 _QUOTED: Final = re.compile(r"""(["'])(.*)\1""", re.DOTALL)
-_QUOTED_LINE: Final = re.compile(r"""(?m)^(\s*\w+\s*=\s*)(["'])([^"'\n]*)\2[ \t]*$""")
+# One word or a quoted text as the value, and perhaps a comment after it. The SDK would keep quotes and comment.
+_SETTING: Final = re.compile(r"""(?m)^([ \t]*\w+[ \t]*=[ \t]*)(?:(["'])([^"'\n]*)\2|(\S+))(?:[ \t]+[#;].*|[ \t]*)$""")
 _SECRET_CHARACTERS_MIN: Final = 4  # Hiding a shorter one would garble the text.
 
 
@@ -61,7 +62,7 @@ def cleaned_files() -> Iterator[dict[str, str]]:
         for variable, default in _FILES.items():
             try:
                 raw = Path(os.environ.get(variable, default)).expanduser().read_bytes()
-                text = _QUOTED_LINE.sub(r"\1\3", "\n".join(decode_text(raw).splitlines()).replace("\xa0", " "))
+                text = _SETTING.sub(r"\1\3\4", "\n".join(decode_text(raw).splitlines()).replace("\xa0", " "))
             except (OSError, RuntimeError, UnicodeDecodeError):  # The SDK ignores or reports such a file.
                 continue
             if text.encode() != raw.strip():
