@@ -404,6 +404,24 @@ spec:
       for: 3m
       labels:
         severity: warning
+    - alert: SyblineMessagesDeleted
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#messages-were-deleted
+        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages
+          that nobody had processed: {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m]))
+        > 0
+      labels:
+        severity: warning
+    - alert: SyblineMessagesDropped
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#messages-were-deleted
+        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages
+          by its TTL or its length limit: {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m]))
+        > 0
+      labels:
+        severity: info
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/administration.md#dead-letters
