@@ -195,6 +195,7 @@ def test_a_verification_reaches_the_status_and_the_metrics_but_is_no_backup(kube
     [
         ({"remaining": {"indexes": [9, 20], "until": 20}}, "Completed"),
         ({"remaining": {"indexes": [20], "until": 20}}, "Expired"),
+        ({"remaining": {"indexes": [20], "until": 20}, "time": "2025-12-31T23:59:00Z"}, "Completed"),
         ({"remaining": {"indexes": [5], "until": 5}}, "Completed"),
         ({"remaining": {"indexes": [20], "until": 20}, "cluster_uid": "of a successor"}, "Completed"),
     ],
@@ -207,6 +208,7 @@ def test_a_request_expires_when_a_later_backup_finds_its_backup_gone(kube: Kube,
         "spec": {"cluster": {"name": "orders"}},
         "status": {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"},
     }
+    kube.objects[REQUEST]["status"]["conditions"] = [{"type": "Ready", "status": "True", "lastTransitionTime": NOW}]
     end_job(kube, f"{JOBS}/later", "backup", {**RESULT, "location": S3["url"], "cluster_uid": "a", **later})
     reconcile_once(kube)
     assert kube.objects[REQUEST]["status"]["phase"] == phase

@@ -65,6 +65,8 @@ class Requests:
             status = request.get("status", {})
             if status.get("phase") != "Completed" or not status.get("id"):
                 continue
+            if any(each["lastTransitionTime"] > result["time"] for each in status.get("conditions", ())):
+                continue  # It completed after that Job began, so the Job may not have seen it.
             place = status.get("location"), status.get("clusterUid")
             is_own = place == (result["location"], result["cluster_uid"]) if any(place) else status["time"] >= since
             index = int(status["id"].partition("-")[2])
