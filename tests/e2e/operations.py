@@ -63,7 +63,7 @@ def _can_publish(access: Access) -> bool:
         with Broker(access).blocking() as broker:
             broker.publish(QUEUE, b"one more")
     except BrokerError as error:
-        print(f"{access.username}: {error}", flush=True)
+        print(f"{access.user}: {error}", flush=True)
         return False
     return True
 
@@ -259,7 +259,7 @@ class Operations:
         _await(lambda: _events(shop.kube, "CaReplaced"), "Secret kept")
         now = shop.access("kept")
         works = {
-            name: _can_publish(replace(now, username=each.username, password=each.password))
+            name: _can_publish(replace(now, user=each.user, password=each.password))
             for name, each in old.items()
         }
         assert works == {"deleted": False, "rotated": False, "kept": True}, works
