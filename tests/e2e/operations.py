@@ -258,10 +258,7 @@ class Operations:
         shop.wait_ready("sybu/rotated", "sybu/kept")
         _await(lambda: _events(shop.kube, "CaReplaced"), "Secret kept")
         now = shop.access("kept")
-        works = {
-            name: _can_publish(replace(now, user=each.user, password=each.password))
-            for name, each in old.items()
-        }
+        works = {name: _can_publish(replace(now, user=each.user, password=each.password)) for name, each in old.items()}
         assert works == {"deleted": False, "rotated": False, "kept": True}, works
         shop.user("deleted", publish=[QUEUE])
         shop.wait_ready("sybu/deleted")
