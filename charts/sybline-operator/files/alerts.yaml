@@ -145,7 +145,7 @@ groups:
           runbook_url: docs/operations/queues.md#messages-were-deleted
       - alert: SyblineMessagesDropped
         expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
-        labels: {severity: info}
+        labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#messages-were-deleted
