@@ -44,7 +44,7 @@ async def test_concurrent_changes_cannot_combine_to_conflicting_options(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     overtake(api, monkeypatch, [ConfigureQueue(api.admin, "q", 7, -1, 0, QueuePolicy(retry_delay_ms=9_000))])
-    with refused("INVALID_ARGUMENT", "retry_delay_max_ms must be at least retry_delay_ms, which is 9000, not 5000"):
+    with refused("INVALID_ARGUMENT", "retry_delay_max_ms must be at least retry_delay_ms, which is 9s, not 5s"):
         await call_as(client, "ConfigureQueue", name="q", options={"retry_delay_max_ms": 5_000})
 
 

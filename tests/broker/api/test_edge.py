@@ -237,7 +237,7 @@ async def test_a_name_in_a_failed_call_never_speaks_for_the_broker(client: Clien
     calls = [
         ("SubmitMessage", mq_pb2.MessageInfo(routingKey=text + code, data=b"a")),
         ("GetMessages", mq_pb2.RequestMessageData(queueName=text + code, amount=1)),
-        ("CreateQueue", mq_pb2.QueueInfo(routingKey="k,", name=text + code, size=1)),
+        ("CreateQueue", mq_pb2.QueueInfo(routingKey="k\t", name=text + code, size=1)),
         ("DeleteRoutingKey", mq_pb2.DeleteRoute(queueName=text + code, routeName=text)),
         ("CreateUser", mq_pb2.UserCreds(username=text + code, password="p")),
         ("DeleteUser", mq_pb2.UserInformation(username=text + code)),

@@ -6,6 +6,7 @@ import grpc
 import pytest
 
 from sybline import limits
+from sybline.api.streams import publish_options
 from sybline.api.streams.publish_frame import RejectedMessages
 from sybline.api.streams.publish_outcome import find_unstored
 from sybline.api.validation import invalid
@@ -73,6 +74,13 @@ async def test_a_frame_that_is_resent_after_an_upgrade_gets_the_same_rejection_o
     assert [body for _, body in await client.fetch("q")] == [b"stored"]
 
 
+@pytest.fixture
+def in_1970(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The clock of these tests begins in 1970, when a time in milliseconds looks like one in seconds."""
+    monkeypatch.setattr(publish_options, "_UNIX_SECONDS", range(0))
+
+
+@pytest.mark.usefixtures("in_1970")
 async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Client) -> None:
     furthest_ms = api.clock.wall_ms() + limits.DELAY_MS_MAX
     request = routed_frame(
@@ -100,6 +108,7 @@ async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Clie
     assert api.log.machine.queue("q").scheduled == 1
 
 
+@pytest.mark.usefixtures("in_1970")
 async def test_a_delivery_time_too_far_ahead_is_still_rejected_when_its_frame_is_resent(api: Api, client: Client):
     too_far_ms = api.clock.wall_ms() + limits.DELAY_MS_MAX + 60_000
     request = routed_frame(1, b"1", b"2", deliver_at_ms=[0, too_far_ms])

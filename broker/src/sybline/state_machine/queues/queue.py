@@ -6,7 +6,7 @@ Call `changes` before modifying one of its fields directly.
 from array import array
 from typing import ClassVar, TypeAlias
 
-from msgspec import Struct, msgpack, structs
+from msgspec import Raw, Struct, msgpack, structs, to_builtins
 
 from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
@@ -283,6 +283,7 @@ class Queue(QueueMessages):
 
     def dump(self) -> tuple[object, ...]:
         """Return everything as values to compare."""
+        policies = self.policy, self.declared_policy
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.owner.name if self.owner is not None else "",
@@ -295,7 +296,7 @@ class Queue(QueueMessages):
             *(() if self.declared is None else (self.declared,)),
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
-            *(() if self.is_plain and self.declared_policy is None else (self.policy, self.declared_policy)),
+            *(() if self.is_plain and self.declared_policy is None else map(_dump_policy, policies)),
             *((fresh.dump(), list(returned)) for fresh, returned in self.higher_levels()),
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
@@ -348,6 +349,11 @@ class Queue(QueueMessages):
         ):
             queue._pages.extend(column_from(PAGE_NUMBERS, column))
         return queue, saved.owner
+
+
+def _dump_policy(policy: QueuePolicy | None) -> Raw:
+    """Encode a policy as release 0.3.0 does. From 16 fields on, a struct gets a longer header than a short dict."""
+    return Raw(msgpack.encode(to_builtins(policy)))
 
 
 _encoder = msgpack.Encoder(order="deterministic")
