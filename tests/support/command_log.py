@@ -6,6 +6,7 @@ Commands are plausible rather than valid: most take effect, some are refused, an
 import random
 from collections.abc import Callable, Iterable
 
+from msgspec import structs
 from msgspec.structs import replace
 
 from sybline import limits
@@ -46,6 +47,7 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
+    EnqueuePart,
     Nack,
     OpenSession,
     Owner,
@@ -62,6 +64,7 @@ from sybline.state_machine.commands import (
     RenewSubscriptions,
     ReplaceRole,
     ResetAccess,
+    RouteDeadLetters,
     SetClock,
     SetPassword,
     SetQueueAccess,
@@ -141,8 +144,20 @@ class CommandLog:
                 self._append(RaiseVersion(self._machine.version + 1))
             if not self._able():
                 self._append(self._login("root"))
-            self._append(self._rng.choices(makers, weights)[0]())
+            self._append(self._vary(self._rng.choices(makers, weights)[0]()))
         return self.log[:length]
+
+    def _vary(self, command: AnyCommand) -> AnyCommand:
+        """Replace some frames and ticks by the commands that members propose in their place."""
+        machine = self._machine
+        if machine.version < 4 or len(self.log) % 5:
+            return command
+        if isinstance(command, EnqueueFrame) and command.producer:
+            return EnqueuePart(*structs.astuple(command), part_of=command.sequence)
+        if isinstance(command, Tick):
+            queue, wanted = machine.unknown_routing_keys(10) if machine.lacks_routing_keys() else (1, [])
+            return RouteDeadLetters(queue, tuple((key, "a") for key, _ in wanted))
+        return command
 
     def _append(self, command: AnyCommand) -> None:
         rng = self._rng

@@ -123,16 +123,21 @@ def decode_manifest(data: bytes, key: EncryptionKey | None) -> Manifest:
         BackupError: it is damaged, or of a newer format.
     """
     try:
-        envelope = msgspec.json.decode(data, type=_Envelope)
+        envelope = _envelope_decoder.decode(data)
         if envelope.format not in (FORMAT_VERSION, ENCRYPTED_FORMAT_VERSION):
             known = f"this program knows up to {ENCRYPTED_FORMAT_VERSION}"
             raise BackupError(f"its manifest has format {envelope.format}, {known}")
         if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
             raise BackupError("its manifest fails its checksum")
-        manifest = msgspec.json.decode(envelope.backup, type=Manifest)
+        manifest = _manifest_decoder.decode(envelope.backup)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise BackupError(f"its manifest is damaged: {error}") from error
     signature = key.sign(bytes(envelope.backup)) if key and key.key_id == manifest.key_id else envelope.hmac
     if not hmac.compare_digest(signature.encode(), envelope.hmac.encode()):
         raise BackupError("its manifest was changed by someone without the encryption key")
     return manifest
+
+
+# Threads read manifests side by side. msgspec prepares a type at its first use, and can crash if two threads do that.
+_envelope_decoder = msgspec.json.Decoder(_Envelope)
+_manifest_decoder = msgspec.json.Decoder(Manifest)
