@@ -84,15 +84,15 @@ async def test_an_existing_queue_is_used_as_it_is_with_one_warning(
 async def test_arguments_that_cannot_apply_are_reported(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     def program(connection: Connection) -> None:
         channel = connection.default_channel
-        Queue("tasks", max_priority=255, max_length=5, queue_arguments={"x-queue-type": "quorum"})(channel).declare()
-        assert info(connection, "tasks").options.max_priority == 31
+        Queue("tasks", max_priority=300, max_length=5, queue_arguments={"x-queue-type": "quorum"})(channel).declare()
+        assert info(connection, "tasks").options.max_priority == 255
         with pytest.raises(ChannelError, match=r"x-message-ttl must be a whole number .* not 'soon'"):
             Queue("other", queue_arguments={"x-message-ttl": "soon"})(channel).declare()
 
     await use(api, program)
     unsupported, capped = sorted(warnings(caplog))
     assert "x-max-length is not supported" in unsupported
-    assert "x-max-priority is 255, but counts as its maximum, 31" in capped
+    assert "x-max-priority is 300, but counts as its maximum, 255" in capped
 
 
 async def test_a_deleted_queue_is_created_again_with_its_arguments(api: Api) -> None:

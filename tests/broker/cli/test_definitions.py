@@ -167,7 +167,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
         ("queues: {q: {size: 5}}", "queues: q: 'size' is unknown; known are routing_keys, max_messages"),
         ("queues: {q: {messages: many}}", "queues: q: messages: 'many' is not a whole number"),
         ("queues: {q: {messages: -5}}", "queues: q: messages: -5 is not allowed; allowed: 1 to 4294967295"),
-        ("queues: {q: {messages: 0}}", "queues: q: messages: 0 is not allowed"),
+        ("queues: {q: {messages: 0}}", "queues: q: max_messages must be at least 1"),
         ("queues:\n  q:\n    bytes: 12:30", "line 3: queues: q: bytes: '12:30' is not a whole number"),
         ("queues: {q: {bytes: '5'}}", "'5' is not a whole number; remove the quotes"),
         ('{"roles": {"r": {"Ack":\n{"allow": [5]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
