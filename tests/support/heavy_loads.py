@@ -171,6 +171,16 @@ def shared_target_gets_room(log, size):
     return lambda: (log.settle(log.root, "dead", log.fetch(log.root, "dead")), declare(log, "new"))
 
 
+def many_queues_wait_for_one_queue_of_a_large_fanout(log, size):
+    targets = declare_many(log, size // 2, 1)
+    fan_out(log, targets)
+    log.publish(max(targets))
+    for number in range(size // 2):
+        declare(log, f"source{number}", message_ttl_ms=100, dead_letter_exchange="all")
+        log.publish(f"source{number}")
+    return after(log, 100)
+
+
 def dead_letters_lack_their_keys(log, size):
     declare(log, "q")
     ids = log.publish("q", size)
@@ -316,6 +326,7 @@ BOUNDED: tuple[Load, ...] = (
     urgent_group_overflows,
     publish_beside_parked_dead_letters,
     shared_target_gets_room,
+    many_queues_wait_for_one_queue_of_a_large_fanout,
     dead_letters_lack_their_keys,
     dead_letters_are_redriven,
     queues_expire,

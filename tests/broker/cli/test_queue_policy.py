@@ -284,3 +284,8 @@ async def test_a_length_limit_of_0_survives_a_change_and_an_export(
         assert (await broker.queue_info("q")).options == options
     file.write_text("queues: {other: {max_messages: 0}}")
     assert (await typed(f"definitions apply {file}"))[0] != 0
+
+
+async def test_a_length_limit_of_0_is_rejected_beside_an_own_dead_letter_queue(broker: sybline.Broker) -> None:
+    with pytest.raises(sybline.BrokerError, match="at least 1 on a queue with its own dead-letter queue"):
+        await broker.create_queue("q", max_messages=0, limits_exclude_unacked=True, dead_letters=True)

@@ -28,6 +28,8 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
     if options.max_messages == 0 and not options.keeps_nothing:
         text = "max_messages must be at least 1; 0 keeps no ready message, and needs limits_exclude_unacked"
         raise InvalidOption("max_messages", text)
+    if options.max_messages == 0 and dead_letters:  # Its dead-letter queue would get the same limit.
+        raise InvalidOption("max_messages", "max_messages must be at least 1 on a queue with its own dead-letter queue")
     base, maximum = options.retry_delay_ms or 0, options.retry_delay_max_ms or 0
     if maximum < base:
         text = f"must be at least retry_delay_ms, which is {write_duration(base)}, not {write_duration(maximum)}"

@@ -18,6 +18,7 @@ from sybline.state_machine.state import State
 
 # A dead letter with a costly route counts as several moves, so that an entry routes no longer than a frame (R-7).
 _STEPS_PER_MOVE: Final = limits.FRAME_ROUTE_STEPS_MAX // limits.MOVES_PER_COMMAND_MAX
+_PLANNED_PER_MOVE: Final = 10  # Looking at this many targets or routing steps takes as long as one move.
 _AWAITED_TARGETS_MAX: Final = 8  # If any of several full queues would do, a dead letter waits for this many.
 
 
@@ -82,6 +83,8 @@ def watch(state: State, queue: Queue) -> None:
     causes: Causes = ()
     if queue.parked.messages:
         causes = (moves_left(state, queue) and waits_for(state, queue)) or (TICK,)
+        if ROUTES in causes:
+            state.moved_dead_letters += _planning_cost(state, queue)
     elif queue.found_keys:
         queue.changes()
         queue.found_keys = {}
@@ -89,6 +92,15 @@ def watch(state: State, queue: Queue) -> None:
     state.waits.put(queue.number, causes)
     if was_stuck and not state.waits.is_stuck(queue.number):
         state.waits.wake(queue.number)  # It can drop its oldest messages again.
+
+
+def _planning_cost(state: State, queue: Queue) -> int:
+    """Return as how many moves it counts to find that a dead letter cannot move, because its route may be large."""
+    key = queue.parked.first().span.key
+    steps = state.exchanges.route_steps(
+        queue.policy.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
+    )
+    return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // _PLANNED_PER_MOVE
 
 
 def needs_ticks(state: State, queue: Queue) -> bool:
