@@ -163,7 +163,7 @@ power: sync  ## as chaos, and a killed member loses all writes that it had not s
 bench: sync  ## throughput, latency, failover and memory beside raw limits of the same run
 	$(BIN)/python -m tests.bench
 
-bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 40 minutes; PLAN=headline or amqp: 10; ONLY="names", RELEASE=commit, SECONDS=n
+bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 20 minutes; PLAN=headline: 7, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
 	$(BIN)/python -m tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) \
 	  $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
 

@@ -118,7 +118,7 @@ class Run:
             self._fail(f"{broker.title}, {scenario.name}", error)
             return False
         for row, value in values.items():
-            self.results[Column(broker.title, broker.kind, broker.protocol), row].append(value)
+            self.results[Column(broker.title, broker.kind), row].append(value)
         return True
 
     def _fail(self, what: str, error: BaseException) -> None:
@@ -184,7 +184,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
         prog="python -m tests.bench.peers", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     names = [*plans.BROKERS, *(scenario.name for scenario in plans.SCENARIOS)]
-    parser.add_argument("--plan", choices=plans.PLANS, default="all", help="see plans.py (default: %(default)s)")
+    parser.add_argument("--plan", choices=plans.PLANS, default="manual", help="see plans.py (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=_commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")

@@ -10,7 +10,6 @@ from aio_pika.abc import AbstractChannel, AbstractQueue
 from pamqp.common import FieldTable
 
 from tests.bench.peers.brokers import MEMBERS, PREFETCH, Program
-from tests.bench.peers.table import AMQP
 
 UNCONFIRMED_MAX = 4_000  # as many as nats-py allows
 
@@ -18,7 +17,7 @@ UNCONFIRMED_MAX = 4_000  # as many as nats-py allows
 class AmqpClients(abc.ABC):
     """The client half of `Broker`, for any broker with an AMQP URL."""
 
-    protocol = AMQP
+    protocol = "rabbitmq"  # as the Go programs name it
 
     @abc.abstractmethod
     def url(self) -> str:

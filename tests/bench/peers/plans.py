@@ -5,13 +5,15 @@ from dataclasses import dataclass
 
 from tests.bench.peers.celery_tasks import CELERY
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
-from tests.bench.peers.scenarios import ONE_PROGRAM, Scenario
+from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
-SCENARIOS = (*FLOWS, *ONE_PROGRAM, CELERY, *MANY_CONSUMERS)  # in the order in which they run
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *MANY_CONSUMERS)  # in the order in which they run
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
+COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
 MAIN_ROWS = ("fleet-1", "fleet-20", "rate-1000", "one")
+BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
 @dataclass(frozen=True)
@@ -25,28 +27,17 @@ class Part:
 
 Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
-    "headline": (
-        Part((*OURS, "jetstream-always", "rabbitmq"), MAIN_ROWS),
-        Part(OURS, ("tasks-1024", "send-1k", "send-100", "backlog")),
-        Part(("sybline", "rabbitmq"), ("failover",)),
-    ),
-    "details": (
-        Part(
-            ("sybline", "jetstream-always", "rabbitmq"),
-            ("fleet-1-prefetch-1", "fleet-20-prefetch-1", "fleet-1-unary", "calls-8", "latency", "celery"),
-            series=2,
-        ),
-        Part(("sybline", "jetstream-always", "rabbitmq"), ("idle",), series=1),
+    "manual": (  # the tables of docs/performance.md and docs/sizing.md
+        Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)),
+        Part(COMPARED, ("fleet-1-prefetch-1", "fleet-1-unary", "calls-8", "celery")),
+        Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
-    "amqp": (
-        Part((*OVER_AMQP, "jetstream-always"), MAIN_ROWS),
-        Part(OVER_AMQP, ("send-1k", "backlog", "celery")),
-    ),
+    "headline": (Part(SYNCING, MAIN_ROWS),),
     "all": (
         Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
-        Part(BROKERS, [each.name for each in ONE_PROGRAM]),
-        Part(("sybline", "jetstream-always", *OVER_AMQP), ("failover",)),
+        Part(BROKERS, [each.name for each in (*IN_GO, *IN_PYTHON)]),
+        Part(COMPARED, ("failover",)),
         Part(("sybline",), ("consumers",), series=1),
     ),
 }

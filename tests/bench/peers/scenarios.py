@@ -1,4 +1,4 @@
-"""What a scenario is, and the scenarios of one program: each figure of `figures.py` with a Python and a Go client."""
+"""What a scenario is, and the scenarios of one program: each figure of `figures.py` with a Go or a Python client."""
 
 import asyncio
 import sys
@@ -10,9 +10,8 @@ from tests.bench.peers.brokers import Broker
 from tests.bench.peers.figures import FIGURES, Figure
 from tests.bench.peers.table import Row
 
-PYTHON, GO = "Python", "Go"
-LIGHT = "Light load"
-BULK_TABLES = {language: f"{language} clients" for language in (PYTHON, GO)}
+LIGHT, BULK = "Light load", "Many messages on one connection"
+PYTHON = "Python clients"  # The manual leaves this table out, because it mostly measures the clients.
 FIGURE_S = 1.0
 FIGURE_S_MAX = 30.0  # besides the time that was asked for
 QUEUE = "bench"
@@ -53,31 +52,21 @@ class Scenario:
     spoils_cluster: bool = False  # the next scenario needs a new cluster
 
 
-def _with_each_client(figure: Figure) -> Scenario:
-    ways = {PYTHON: _with_python, GO: _with_go} if figure.in_go else {PYTHON: _with_python}
-    rows = {language: [_in_table(row, figure, language) for row in figure.rows] for language in ways}
+def _scenario(figure: Figure, *, in_python: bool) -> Scenario:
+    name, way = (f"python-{figure.name}", _with_python) if in_python else (figure.name, _with_go)
+    rows = tuple(replace(row, table=PYTHON if in_python else BULK if figure.is_bulk else LIGHT) for row in figure.rows)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        values: dict[Row, float] = {}
-        for language, way in ways.items():
-            if language == GO and setup.go_programs is None:
-                continue
-            await broker.create_queue(QUEUE)
-            try:
-                async with asyncio.timeout(FIGURE_S_MAX + 10 * (setup.seconds or FIGURE_S)):
-                    values |= zip(rows[language], await way(broker, figure, setup), strict=True)
-            finally:
-                await broker.delete_queue(QUEUE)
-        tell(f"{broker.title}, {figure.name}: {' '.join(f'{value:,.2f}' for value in values.values())}")
-        return values
+        await broker.create_queue(QUEUE)
+        try:
+            async with asyncio.timeout(FIGURE_S_MAX + 10 * (setup.seconds or FIGURE_S)):
+                values = await way(broker, figure, setup)
+        finally:
+            await broker.delete_queue(QUEUE)
+        tell(f"{broker.title}, {name}: {' '.join(f'{value:,.2f}' for value in values)}")
+        return dict(zip(rows, values, strict=True))
 
-    return Scenario(figure.name, tuple(row for each in rows.values() for row in each), measure)
-
-
-def _in_table(row: Row, figure: Figure, language: str) -> Row:
-    if figure.is_bulk:
-        return replace(row, table=BULK_TABLES[language])
-    return replace(row, title=f"{language}: {row.title}", table=LIGHT)
+    return Scenario(name, rows, measure)
 
 
 async def _with_python(broker: Broker, figure: Figure, setup: Setup) -> tuple[float, ...]:
@@ -99,4 +88,5 @@ async def _with_go(broker: Broker, figure: Figure, setup: Setup) -> tuple[float,
     return tuple(map(float, output.split()))
 
 
-ONE_PROGRAM = tuple(map(_with_each_client, FIGURES))
+IN_GO = tuple(_scenario(each, in_python=False) for each in FIGURES if each.in_go)
+IN_PYTHON = tuple(_scenario(each, in_python=True) for each in FIGURES)

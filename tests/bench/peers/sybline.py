@@ -69,7 +69,7 @@ class Sybline(SyblineMembers):
 
     def __init__(self, python: Path, commit: str | None = None) -> None:
         super().__init__(python, commit)
-        self.title = f"Sybline {commit}" if commit else "Sybline"
+        self.title = f"Sybline {commit}" if commit else "Sybline, gRPC"
         self.kind: Kind = "release" if commit else "ours"
 
     async def celery_url(self) -> str | None:

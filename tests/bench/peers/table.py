@@ -9,7 +9,6 @@ from tests.bench.report import Report
 
 # Sybline is "ours" over gRPC and "amqp" over AMQP. A peer fsyncs before each confirm; an unsafe one does not.
 Kind = Literal["ours", "amqp", "release", "peer", "unsafe"]
-AMQP = "rabbitmq"  # the protocol, as the Go programs name it
 COUNTS = ("/s", "consumers")  # units in which more is better
 
 
@@ -33,7 +32,6 @@ class Column:
 
     title: str
     kind: Kind
-    protocol: str = ""
 
 
 @dataclass(frozen=True)
@@ -43,19 +41,17 @@ class Ratio:
     title: str
     ours: Kind
     others: Kind
-    protocol: str = ""  # if only the brokers with this protocol count
 
     def sides(self, columns: Collection[Column]) -> tuple[list[Column], list[Column]]:
         """Return Sybline's column and those that it is compared with, as far as they exist."""
         ours = [column for column in columns if column.kind == self.ours]
-        return ours, [each for each in columns if each.kind == self.others and self.protocol in ("", each.protocol)]
+        return ours, [column for column in columns if column.kind == self.others]
 
 
 RATIOS = (
-    Ratio("Ratio", "ours", "peer"),
-    Ratio("Ratio to the release", "ours", "release"),
+    Ratio("gRPC ratio", "ours", "peer"),
     Ratio("AMQP ratio", "amqp", "peer"),
-    Ratio("AMQP to RabbitMQ", "amqp", "peer", AMQP),
+    Ratio("Ratio to the release", "ours", "release"),
 )
 
 Results = Mapping[tuple[Column, Row], Sequence[float]]  # one value of each series

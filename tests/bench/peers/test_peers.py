@@ -14,13 +14,14 @@ from tests.bench.peers import __main__, installing, page, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures
-from tests.bench.peers.table import AMQP, Column, Kind, Row, write
+from tests.bench.peers.scenarios import PYTHON
+from tests.bench.peers.table import Column, Kind, Row, write
 from tests.bench.report import Report
 
 RATE, TIME = Row("publish", "/s"), Row("publish to receive", "ms")
 OURS = Column("Sybline", "ours")
 SAFE, SLOWER, UNSAFE = Column("A", "peer"), Column("B", "peer"), Column("C", "unsafe")
-OVER_AMQP, RABBIT = Column("Sybline, AMQP", "amqp", AMQP), Column("R", "peer", AMQP)
+OVER_AMQP = Column("Sybline, AMQP", "amqp")
 
 
 class MemoryBroker:
@@ -121,11 +122,9 @@ def test_a_release_gets_a_ratio_of_its_own_and_is_no_peer() -> None:
     assert written(values, OURS, release, SAFE) == [["publish, /s", "90", "100", "30", "3.00", "0.90"]]
 
 
-def test_sybline_over_amqp_is_compared_with_the_best_peer_and_with_rabbitmq() -> None:
-    values = {(OURS, RATE): [10.0], (OVER_AMQP, RATE): [60.0], (SAFE, RATE): [40.0], (RABBIT, RATE): [20.0]}
-    assert written(values, OURS, OVER_AMQP, SAFE, RABBIT) == [
-        ["publish, /s", "10", "60", "40", "20", "0.25", "1.50", "3.00"]
-    ]
+def test_each_protocol_has_its_own_ratio() -> None:
+    values = {(OURS, RATE): [10.0], (OVER_AMQP, RATE): [60.0], (SAFE, RATE): [40.0]}
+    assert written(values, OURS, OVER_AMQP, SAFE) == [["publish, /s", "10", "60", "40", "0.25", "1.50"]]
 
 
 def test_the_costs_of_a_flow_are_per_message_that_went_in_and_out() -> None:
@@ -171,7 +170,7 @@ def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Pat
     def prose(lines: list[str]) -> list[str]:
         return [line for line in lines if not line.startswith(("|", page.MEASURED_ON))]
 
-    before, rows = lines(), [row for scenario in plans.SCENARIOS for row in scenario.rows]
+    before, rows = lines(), [row for scenario in plans.SCENARIOS for row in scenario.rows if row.table != PYTHON]
     page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
     after = lines()
     assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(rows)
@@ -179,21 +178,6 @@ def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Pat
     assert prose(after) == prose(before)
     page.update_docs(tmp_path, "another machine.", rows, {(OURS, rows[0]): [5.0]})
     assert lines() == after, "without a peer, a comparison stays"
-
-
-def test_a_run_over_amqp_replaces_only_its_own_table(tmp_path: Path) -> None:
-    path = Path(shutil.copy(installing.ROOT / "docs" / "performance.md", tmp_path))
-    before = path.read_text()
-    rows = [row for scenario in plans.scenarios_of(plans.PLANS["amqp"], "sybline-amqp", 1) for row in scenario.rows]
-    results = {(column, row): [value] for column, value in ((OVER_AMQP, 60.0), (RABBIT, 20.0)) for row in rows}
-    page.update_docs(tmp_path, "a test.", rows, results)
-    head, _, rest = path.read_text().partition(f"### {page.AMQP_TABLE}\n")
-    section, _, tail = rest.partition("\n## ")
-    assert before.startswith(head)
-    assert before.endswith(tail)
-    assert f"{page.AMQP_MEASURED_ON}a test." in section
-    for title in ("20 queues", "Go: pipelined, 1 KiB", "Python: consume and ack a backlog"):
-        assert f"| {title}, /s | 60 | 20 | 3.00 | 3.00 |" in section
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
