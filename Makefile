@@ -100,7 +100,7 @@ unit: sync  ## tests without processes: unit, property, replay, simulation
 
 # Of the quick tests, those that call other packages most.
 LOWEST_TESTS := tests/broker/api tests/broker/auth tests/broker/celery tests/broker/config tests/broker/http \
-  tests/broker/telemetry tests/broker/tls tests/operator
+  tests/broker/service tests/broker/telemetry tests/broker/tls tests/operator
 lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproject.toml allows, in build/lowest
 	@mkdir -p build
 	.venv-tools/bin/uv venv -q --clear --python $(PYTHON) build/lowest

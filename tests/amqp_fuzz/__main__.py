@@ -13,7 +13,11 @@ from pathlib import Path
 import atheris
 
 WORK = Path(__file__).resolve().parents[2] / "build/fuzz"
-MEASURED = ("sybline.amqp", "sybline.delivery", "sybline.api.header_sets")  # The prefixes of the modules that guide it.
+MEASURED = (
+    "sybline.amqp",
+    "sybline.delivery",
+    "sybline.service.header_sets",
+)  # The prefixes of the modules that guide it.
 
 
 def mutate_bytes(data: bytes, size_max: int) -> bytes:

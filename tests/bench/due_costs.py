@@ -11,8 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from sybline.api.bodies import BodyReader
-from sybline.api.convert import MessageIds
+from sybline.delivery.bodies import BodyReader
 from sybline.replication.calls.codec import encode_request
 from sybline.state_machine.commands import Ack, Checkout, EnqueueFrame, PositionRange, Tick
 from sybline.util.process import tune_memory
@@ -53,7 +52,7 @@ async def measure(messages: int, body_bytes: int, *, is_mixed: bool = False) -> 
     for frame in delayed_frames(root, first_ms, messages, body_bytes, is_mixed=is_mixed):
         filler.apply(frame)
         payloads.add(filler.index, frame)
-    reader = BodyReader(payloads.by_index.__getitem__, payloads.read_ahead, MessageIds("bench"), lambda: machine)
+    reader = BodyReader(payloads.by_index.__getitem__, payloads.read_ahead, lambda: machine)
     filler.index += first_ms - machine.now_ms
     delivered = 0
     while delivered < min(messages, DELIVERED_MAX):

@@ -19,9 +19,9 @@ from dataclasses import dataclass, field
 from unittest import mock
 
 import sybline
-from sybline.api.streams.consume import LEASE_MS
 from sybline.client import publisher as publisher_module
 from sybline.client.consumer import Consumer, Message
+from sybline.delivery.consumer import LEASE_MS
 from tests.support.checker import (
     FAILED,
     OK,

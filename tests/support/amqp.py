@@ -278,7 +278,7 @@ async def serving_amqp(
         stack.callback(loop.set_exception_handler, loop.get_exception_handler())
         loop.set_exception_handler(lambda _, details: unhandled.append(details))
         context = AmqpContext(
-            api.server, version="0.1.0", virtual_host=virtual_host, needs_certificate=needs_certificate
+            api.server.services, version="0.1.0", virtual_host=virtual_host, needs_certificate=needs_certificate
         )
         server = AmqpServer(
             context, "127.0.0.1", free_port(), capacity=capacity, tls=None if tls is None else lambda: tls

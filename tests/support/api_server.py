@@ -12,16 +12,16 @@ import grpc
 
 from sybline import limits
 from sybline.api import server
-from sybline.api.context import ApiContext, MemberHealthInfo
-from sybline.api.in_flight import InFlight
 from sybline.api.server import ApiServer
-from sybline.api.stored_sessions import StoredSessions
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.session_store import SessionStore, StoreOptions
 from sybline.auth.throttle import LoginThrottle
 from sybline.config import check_tree
 from sybline.config.common import EffectiveSettings
+from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
+from sybline.service.context import ApiContext, MemberHealthInfo
+from sybline.service.stored_sessions import StoredSessions
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened
@@ -139,7 +139,7 @@ class Api:
 
     def waiting(self, queue: str) -> int:
         """Return how many consumers wait for messages of a queue."""
-        return self.server.gate.multiplexer.scheduler.count_takers(queue)
+        return self.server.services.gate.multiplexer.scheduler.count_takers(queue)
 
     async def start(self) -> None:
         """Listen, with the first administrator in place."""

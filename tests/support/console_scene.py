@@ -17,12 +17,12 @@ from aiohttp import ClientSession, CookieJar
 from msgspec import structs
 from playwright.async_api import Page
 
-from sybline.api.context import CertificateInUse
 from sybline.api.server import ApiServer
 from sybline.client.access import Access
 from sybline.console.history import EVERY_S
 from sybline.console.serving import serve
 from sybline.membership.configuration import MemberInfo
+from sybline.service.context import CertificateInUse
 from tests.support.api_server import Api, serving_api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD

@@ -9,8 +9,9 @@ import pytest
 
 from sybline import limits
 from sybline.addresses import format_amqp_url
-from sybline.api.delivery_columns import COLUMNS_BYTES, Columns
-from sybline.api.wall_time import ToWall
+from sybline.api.streams import consume as consume_stream
+from sybline.delivery.columns import COLUMNS_BYTES, Columns
+from sybline.service.wall_time import ToWall
 from sybline.v1 import messaging_pb2, messaging_pb2_grpc
 from sybline.v1 import streams_pb2 as pb
 from tests.broker.amqp.steps import counts, settle, until, with_queue
@@ -46,13 +47,13 @@ async def test_the_python_client_gets_properties_as_headers(amqp: Amqp) -> None:
 async def test_headers_that_grow_in_translation_do_not_make_a_response_too_large(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sizes, fill = [], Columns.fill
+    sizes, fill = [], consume_stream.fill_response
 
     def measure(columns: Columns, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
         fill(columns, response, to_wall)
         sizes.append(response.ByteSize())
 
-    monkeypatch.setattr(Columns, "fill", measure)
+    monkeypatch.setattr(consume_stream, "fill_response", measure)
     channel = await with_queue(amqp)
     for number in range(4):
         channel.publish("q", b"1", headers={"number": number, "escaped": ["\1" * 60_000]})

@@ -6,8 +6,8 @@ import pytest
 
 from sybline import limits
 from sybline.amqp import connection
-from sybline.api.in_flight import LARGE_BYTES
 from sybline.delivery import consumer
+from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import DeadlinePassed, MembersTooOld, NoLeader, Overloaded
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine import commands

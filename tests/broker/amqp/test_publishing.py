@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.api.in_flight import LARGE_BYTES
+from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import DeadlinePassed, NoLeader, Overloaded
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.commands import DeclareQueue, EnqueueFrame

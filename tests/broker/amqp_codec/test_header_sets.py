@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from sybline import limits
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.api.header_sets import amqp_header_set, read_header_set, read_properties
+from sybline.service.header_sets import amqp_header_set, read_header_set, read_properties
 from sybline.v1 import streams_pb2 as pb
 from tests.amqp_suites.differential import frames
 from tests.support.amqp import Method

@@ -266,7 +266,7 @@ async def test_no_message_comes_after_a_stream_said_that_it_is_ending(api: Api, 
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=5))
         await until_leasing(api)
-        api.server._long_calls.end()
+        api.server.services.long_calls.end()
         api.log.released.set()
         ids: list[int] = []
         while not (response := await consume.read()).ending:
@@ -290,7 +290,7 @@ async def test_a_consumer_hears_of_the_end_although_another_one_got_the_message(
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         await until_leasing(api)
-        api.server._long_calls.end()
+        api.server.services.long_calls.end()
         await asyncio.sleep(0)  # The stream learns that it ends.
         api.log.released.set()
         await read_until_ending(consume)
@@ -301,7 +301,7 @@ def has_proposed(api: Api, kind: type) -> bool:
 
 
 async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client) -> None:
-    api.server._long_calls.end()
+    api.server.services.long_calls.end()
     async with stream(client, "Consume") as consume:
         code, text = await consume.fails_with()
         assert (code, text) == (
@@ -356,7 +356,7 @@ async def test_an_ending_stream_does_not_take_the_news_of_a_message_from_another
     async with stream(client, "Consume") as first:
         await first.write(pb.ConsumeRequest(queue="q", credit=1))
         await wait_for(lambda: api.waiting("q") == 1, what="the first consumer waits", deadline_s=READ_S)
-        (end,) = api.server._long_calls._endings
+        (end,) = api.server.services.long_calls._endings
         async with stream(client, "Consume") as other:
             await other.write(pb.ConsumeRequest(queue="q", credit=1))
             await wait_for(lambda: api.waiting("q") == 2, what="both consumers wait", deadline_s=READ_S)

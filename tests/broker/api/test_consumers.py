@@ -7,13 +7,13 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from sybline.api.consumers import POLLER_IDLE_S
 from sybline.api.server import ApiServer
-from sybline.api.streams.consume import LEASE_MS
 from sybline.delivery import consumer_reports
+from sybline.delivery.consumer import LEASE_MS
 from sybline.delivery.consumer_reports import ConsumerInfo, ReportedConsumers, query_note, read_response, report_notes
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.raft.messages import NOTE_BYTES_MAX
+from sybline.service.consumers import POLLER_IDLE_S
 from sybline.state_machine.commands import Caller, Renew
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2

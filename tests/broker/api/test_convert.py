@@ -20,8 +20,8 @@ from sybline.api.convert import (
     one_message,
     read_batch,
 )
-from sybline.api.errors import CallError
 from sybline.replication.calls.codec import encode_request
+from sybline.service.errors import CallError
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueRun, PositionRange
 from sybline.state_machine.queues.leasing import encoded_bytes
 from sybline.v1 import mq_pb2

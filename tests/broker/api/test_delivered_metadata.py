@@ -61,7 +61,7 @@ async def test_labels_headers_and_empty_bodies_survive_compaction(api: Api, clie
     assert not (await publish_frame(client, request)).refusals
     await client.batch_ack("q", [id_ for id_, _ in await client.fetch("q", 2)])
     assert api.log.compact() > 900
-    api.server.bodies._cache.clear()
+    api.server.services.bodies._cache.clear()
 
     response = await first_response(client, "q")
     assert bodies_of(response) == [b"", b"a", b"bb"]

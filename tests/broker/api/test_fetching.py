@@ -357,7 +357,7 @@ def fetch_later(client: Client, queue: str) -> "asyncio.Task[list[tuple[bytes, b
 
 async def waiting(api: Api, calls: int) -> None:
     """Return when so many fetches wait."""
-    open_calls = api.server._long_calls._endings
+    open_calls = api.server.services.long_calls._endings
     await wait_for(lambda: len(open_calls) == calls, what=f"{calls} waiting calls")
 
 

@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.in_flight import ByteSemaphore
+from sybline.delivery.in_flight import ByteSemaphore
 from sybline.errors import Overloaded
 from sybline.state_machine.commands import Enqueue
 from sybline.util.memory_budget import MemoryBudget

@@ -9,7 +9,6 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.context import CertificateInUse
 from sybline.errors import DeadlinePassed, NoLeader, NotProposed, OutcomeUnknown
 from sybline.membership.configuration import (
     AddLearner,
@@ -23,6 +22,7 @@ from sybline.membership.configuration import (
 from sybline.replication.calls.stop_verdict import StopReason
 from sybline.replication.interface import MemberIdentity
 from sybline.replication.pressure import Resource, ResourceAlarm
+from sybline.service.context import CertificateInUse
 from sybline.state_machine import versions
 from sybline.state_machine.commands import UnassignRole
 from sybline.v1 import admin_pb2 as pb

@@ -8,8 +8,8 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from sybline import limits
-from sybline.api.errors import CallError
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls
+from sybline.service.errors import CallError
 from tests.support.api_server import Api, serving_api
 from tests.support.client import Client
 from tests.support.raw_grpc import unfinished_calls

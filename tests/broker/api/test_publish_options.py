@@ -9,8 +9,8 @@ from sybline import limits
 from sybline.api.streams import publish_options
 from sybline.api.streams.publish_frame import RejectedMessages
 from sybline.api.streams.publish_outcome import find_unstored
-from sybline.api.validation import invalid
 from sybline.delivery.scheduler import ready_runs
+from sybline.service.validation import invalid
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_MARKS, Caller, DeclareQueue, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.policy import QueuePolicy

@@ -76,7 +76,7 @@ async def test_a_resent_frame_has_the_same_outcome_however_it_is_cut(
 ) -> None:
     async with serving_api() as api, api.client() as client:
         subscribe(api)
-        multiplexer, proposed = api.server.gate.multiplexer, []
+        multiplexer, proposed = api.server.services.gate.multiplexer, []
         publish = multiplexer.publish
 
         def lose_a_reply(command, on_outcome):

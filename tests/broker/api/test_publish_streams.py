@@ -194,7 +194,7 @@ async def test_a_frame_that_arrives_after_the_end_of_its_stream_is_read_and_not_
         return frame(1, b"x").SerializeToString()
 
     call = SimpleNamespace(context=SimpleNamespace(read=read), caller=None)
-    publish = PublishStream(api.parts, api.server.gate.multiplexer, call)
+    publish = PublishStream(api.server.services, call)
     serving = asyncio.create_task(publish.serve())
     await is_reading.wait()
     publish.end()

@@ -7,11 +7,11 @@ import pytest
 from msgspec import structs
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.errors import CallError
-from sybline.api.gate import Gate
 from sybline.api.legacy.publish import PublishMethods
 from sybline.replication.pressure import Resource, ResourceAlarm
+from sybline.service.call import Call
+from sybline.service.errors import CallError
+from sybline.service.gate import Gate
 from sybline.state_machine.commands import AssignRole, Enqueue, EnqueueRun
 from sybline.v1 import admin_pb2, admin_pb2_grpc, mq_pb2, streams_pb2, streams_pb2_grpc
 from tests.support.api_server import Api

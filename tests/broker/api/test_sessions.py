@@ -14,10 +14,10 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline import limits
-from sybline.api.credentials import Credentials
 from sybline.auth import passwords
 from sybline.auth.passwords import PasswordHasher
 from sybline.errors import DeadlinePassed, NoLeader
+from sybline.service.credentials import Credentials
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     Caller,

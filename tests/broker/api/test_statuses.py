@@ -6,9 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.api.error_mapping import code_of, describe, encode_details
-from sybline.api.errors import CallError, call_error
-from sybline.api.validation import invalid
+from sybline.api.statuses import code_of, encode_details
 from sybline.errors import (
     Behind,
     DeadlinePassed,
@@ -20,6 +18,9 @@ from sybline.errors import (
     Overloaded,
     SyblineError,
 )
+from sybline.service.error_mapping import describe
+from sybline.service.errors import CallError, call_error
+from sybline.service.validation import invalid
 from tests.support.error_details import unpack_details
 
 

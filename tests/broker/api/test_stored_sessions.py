@@ -10,11 +10,11 @@ import pytest
 from redis.asyncio import Redis
 
 from sybline import limits
-from sybline.api.stored_sessions import REVALIDATE_S
 from sybline.auth.session_store import StoreOptions
 from sybline.client.access import Access
 from sybline.client.connection import Connection
 from sybline.client.errors import Unavailable
+from sybline.service.stored_sessions import REVALIDATE_S
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, admin_pb2, mq_pb2

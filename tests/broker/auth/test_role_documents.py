@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api.errors import build_text
 from sybline.auth.role_documents import (
     BadRoleDocument,
     RoleDocument,
@@ -15,6 +14,7 @@ from sybline.auth.role_documents import (
     show_permission,
     write_role_document,
 )
+from sybline.service.errors import build_text
 from sybline.state_machine.actions import ADMIN_ACTIONS, Action
 from sybline.state_machine.commands import Permission
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.api.context import CertificateInUse
 from sybline.cli import member_client
 from sybline.cli.commands import member_commands
 from sybline.cli.commands.member_commands import explain_forced_removal, run_command
@@ -33,6 +32,7 @@ from sybline.membership.configuration import (
     with_learner,
     with_promoted,
 )
+from sybline.service.context import CertificateInUse
 from tests.support.admin_cli import Run, parse
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD

@@ -13,7 +13,6 @@ from msgspec import structs
 from structlog.testing import capture_logs
 
 import sybline
-from sybline.api import declarations
 from sybline.api.admin import queues as admin_queues
 from sybline.api.legacy import queues as legacy_queues
 from sybline.client.access import Access
@@ -23,6 +22,7 @@ from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
 from sybline.queue_options import options as queue_options
+from sybline.service import declarations
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, Overflow
 from sybline.v1 import mq_pb2, queues_pb2

@@ -13,10 +13,10 @@ import sybline
 from sybline.api.admin import service
 from sybline.api.admin.option_requests import read_requested
 from sybline.api.dispatch import Method
-from sybline.api.errors import CallError
 from sybline.cli.commands.queue_texts import list_messages_table
 from sybline.cli.main import build_parser
 from sybline.errors import MembersTooOld
+from sybline.service.errors import CallError
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.policy import QueuePolicy

@@ -7,8 +7,8 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.api.streams.consume import LEASE_MS
 from sybline.client import consume_stream, consumer
+from sybline.delivery.consumer import LEASE_MS
 from tests.broker.client.relay import Relay
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, total

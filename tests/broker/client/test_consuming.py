@@ -10,12 +10,12 @@ import pytest
 
 import sybline
 from sybline.api.server import ApiServer
-from sybline.api.streams.consume import LEASE_MS
 from sybline.client import consumer, subscription
 from sybline.client import message as message_module
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX
+from sybline.delivery.consumer import LEASE_MS
 from sybline.state_machine.commands import Caller, CloseSession, DeleteQueue, OpenSession
 from sybline.testing.member import USER, MemoryMember
 from tests.support.api_server import Api

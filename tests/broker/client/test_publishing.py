@@ -11,10 +11,10 @@ import pytest
 
 import sybline
 from sybline import limits
-from sybline.api.context import ApiContext
 from sybline.api.server import ApiServer
 from sybline.api.streams import publish as publish_stream
 from sybline.client import publisher
+from sybline.service.context import ApiContext
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply
 from tests.support.api_server import Api, serving_api

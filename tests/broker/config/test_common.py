@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.api.context import InvalidSetting, SettingSource
 from sybline.config import check_tree, common
 from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
+from sybline.service.context import InvalidSetting, SettingSource
 from sybline.state_machine import versions
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings

@@ -11,13 +11,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from sybline.api.errors import CallError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.cli.output import CommandResult, format_result
 from sybline.definitions.file import parse_text
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
+from sybline.service.errors import CallError
 from sybline.state_machine.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.commands import OpenSession
 from sybline.v1 import accounts_pb2 as accounts

@@ -83,7 +83,7 @@ class Site:
 
     @property
     def waiting_fetches(self) -> int:
-        return len(self.api.server._long_calls._endings)
+        return len(self.api.server.services.long_calls._endings)
 
     @property
     def connections(self) -> int:

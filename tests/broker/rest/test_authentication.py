@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from sybline import limits
-from sybline.api.password_callers import PasswordCallers
 from sybline.auth.tokens import new_token
 from sybline.errors import NoLeader
+from sybline.service.password_callers import PasswordCallers
 from sybline.state_machine.commands import OpenSession
 from tests.broker.rest.rest_site import RestAnswer, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -56,7 +56,7 @@ async def test_a_message_is_acked_with_the_password_through_any_member_but_not_b
     [message] = (await site.ask("GET", "/queue/fetch?queue=orders", None, **basic())).data
     ack = {"queue": "orders", "id": message["id"]}
     assert (await site.ask("PUT", "/queue/ack", ack, **basic("ann", "ann"))).status == 409
-    site.api.server.gate.passwords = PasswordCallers(site.api.parts)  # as a member that has not seen the user
+    site.api.server.services.gate.passwords = PasswordCallers(site.api.parts)  # as a member that has not seen the user
     site.api.log.advance(1)
     assert (await site.ask("PUT", "/queue/ack", ack, **basic())).status == 202
     assert await site.counts("orders") == (0, 0)
@@ -130,7 +130,7 @@ async def test_an_image_on_another_site_cannot_fetch_with_a_password_that_the_br
 async def test_a_guess_that_waited_for_another_request_is_throttled_too(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    callers = site.api.server.gate.passwords
+    callers = site.api.server.services.gate.passwords
     lock, asked = asyncio.Lock(), asyncio.Event()
     callers._verifying[ADMIN, callers._digest(ADMIN_PASSWORD)] = lock
     with monkeypatch.context() as patch:

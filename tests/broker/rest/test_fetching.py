@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from starlette.requests import Request
 
-from sybline.api.errors import CallError
 from sybline.rest.calls import HttpCall
+from sybline.service.errors import CallError
 from sybline.state_machine.commands import Checkout, Nack
 from sybline.v1 import mq_pb2
 from tests.broker.rest.rest_site import Site

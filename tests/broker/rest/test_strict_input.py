@@ -7,8 +7,8 @@ import re
 import pytest
 from google.protobuf.json_format import ParseDict
 
-from sybline.api.errors import CallError
 from sybline.rest.json_messages import read_message
+from sybline.service.errors import CallError
 from sybline.v1 import mq_pb2, streams_pb2
 from tests.broker.rest.rest_site import BODY_BYTES_MAX, Site
 

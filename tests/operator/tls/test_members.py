@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from sybline.api.validation import check_queue_name
+from sybline.service.validation import check_queue_name
 from sybline.telemetry.exposition import Family, label_text, write_family
 from sybline.telemetry.tls_metrics import write_tls
 from sybline.tls.certificates import CertificateInfo

@@ -20,10 +20,10 @@ from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import CHANNEL_FRAMES, HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
-from sybline.api.backpressure import find_publish_blocker
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
+from sybline.service.backpressure import find_publish_blocker
 from sybline.state_machine.read import Credential
 
 log = structlog.get_logger(__name__)

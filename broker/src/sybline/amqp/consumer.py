@@ -9,8 +9,8 @@ from msgspec import structs
 from sybline import limits
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
 from sybline.amqp_codec.fields import encode_name
-from sybline.api.in_flight import LARGE_BYTES
 from sybline.delivery.consumer import Consumer, merge_ranges
+from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.state_machine.commands import Discard, Nack, PositionRange
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import average_size

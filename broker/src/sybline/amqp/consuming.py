@@ -14,9 +14,9 @@ from sybline.amqp.errors import Failure, no_leader_error, precondition_failed, s
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
-from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
-from sybline.api.streams.consume import DISK_S
 from sybline.delivery.batcher import Outcome
+from sybline.delivery.bodies import DISK_S
+from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.state_machine.replies import Delivery, Reason, Rejected

@@ -17,8 +17,8 @@ from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEA
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.api.errors import quote
-from sybline.api.header_sets import amqp_header_set
+from sybline.service.errors import quote
+from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_MARKS, Marks
 from sybline.state_machine.replies import Rejected
 
@@ -56,7 +56,7 @@ class Published(Struct, gc=False):
     origin: Origin
     tag: int  # Its confirm tag, or 0 if the channel has no confirms.
     target: Target
-    headers: bytes  # See `api.header_sets`.
+    headers: bytes  # See `service.header_sets`.
     marks: Marks
     body: bytes
 

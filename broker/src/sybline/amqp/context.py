@@ -13,10 +13,10 @@ from sybline.amqp.errors import AmqpError, Failure, ReplyCode, to_amqp_error
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec.method_codec import method_frame
 from sybline.amqp_codec.methods import AmqpMethod
-from sybline.api.call import Call, Context
-from sybline.api.errors import quote
-from sybline.api.server import ApiServer
 from sybline.errors import DeadlinePassed
+from sybline.service.call import Call, Context
+from sybline.service.errors import quote
+from sybline.service.member import MemberServices
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
@@ -29,15 +29,16 @@ class AmqpContext:
 
     def __init__(
         self,
-        api: ApiServer,
+        services: MemberServices,
         *,
         version: str,
         virtual_host: str,
         needs_certificate: bool,
         ack_timeout_s: float = limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
     ) -> None:
-        self.parts, self.gate, self.bodies, self.directory = api.parts, api.gate, api.bodies, api.directory
-        self.machine = api.parts.machine
+        self.parts, self.gate = services.parts, services.gate
+        self.bodies, self.directory = services.bodies, services.directory
+        self.machine = services.parts.machine
         self.version = version
         self.virtual_host = virtual_host
         self.needs_certificate = needs_certificate
@@ -55,7 +56,7 @@ class AmqpContext:
 
 
 class _PeerContext:
-    """The part of gRPC's context that a `Call` reads."""
+    """The part of a `Context` that a `Call` reads."""
 
     def __init__(self, address: str) -> None:
         self._address = address

@@ -12,10 +12,10 @@ from sybline.amqp_codec.fields import FieldTable, Timestamp, decode_table, encod
 from sybline.amqp_codec.frames import append_deliveries
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.api.delivery_columns import Columns
-from sybline.api.header_sets import is_amqp_set, read_properties
-from sybline.api.wall_time import ToWall, wall_time
+from sybline.delivery.columns import Columns, is_amqp_set
 from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.service.header_sets import read_properties
+from sybline.service.wall_time import ToWall, wall_time
 from sybline.state_machine.queues import deaths
 from sybline.state_machine.queues.deaths import DeadLetterInfo, Route
 

@@ -7,9 +7,9 @@ from typing import Final, TypeAlias
 
 from sybline.amqp_codec.fields import MalformedData
 from sybline.amqp_codec.method_codec import UnknownMethod
-from sybline.api.error_mapping import describe, rejection_error
-from sybline.api.errors import CallError, quote
 from sybline.errors import NoLeader, SyblineError
+from sybline.service.error_mapping import describe, rejection_error
+from sybline.service.errors import CallError, quote
 from sybline.state_machine.replies import Reason, Rejected
 
 _TEXT_BYTES_MAX: Final = 255  # A short string.

@@ -8,9 +8,9 @@ from sybline.amqp.declarations import check_equivalent, read_declaration, write_
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp_codec import arguments, methods
-from sybline.api.admin.visibility import uses_messages
-from sybline.api.validation import check_binding_key, check_exchange_name
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.service.validation import check_binding_key, check_exchange_name
+from sybline.service.visibility import uses_messages
 from sybline.state_machine import commands
 from sybline.state_machine.access import destination_entity, forbidden
 from sybline.state_machine.actions import Action

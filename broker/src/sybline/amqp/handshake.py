@@ -8,7 +8,7 @@ from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
-from sybline.api.errors import CallError, escape, quote
+from sybline.service.errors import CallError, escape, quote
 from sybline.state_machine.commands import Caller, ConnectionInfo
 from sybline.state_machine.read import Credential
 from sybline.state_machine.replies import Reason, Rejected

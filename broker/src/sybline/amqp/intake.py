@@ -13,10 +13,10 @@ from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp_codec import methods
-from sybline.api.backpressure import find_publish_blocker
-from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.consumer import RETRY_S
+from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.errors import Overloaded
+from sybline.service.backpressure import find_publish_blocker
 
 ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.
 _READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.

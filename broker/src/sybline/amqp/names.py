@@ -7,8 +7,8 @@ from msgspec import structs
 
 from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.amqp_codec import methods
-from sybline.api.errors import quote
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.service.errors import quote
 
 _RESERVED_PREFIX: Final = "amq."
 _STORED: Final = {"": BY_QUEUE_NAME, ROUTING_KEYS_ALIAS: ""}

@@ -17,13 +17,13 @@ from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
-from sybline.api.backpressure import find_publish_blocker
-from sybline.api.header_sets import read_properties
-from sybline.api.in_flight import LARGE_BYTES
-from sybline.api.streams.publish_frame import join_marked_rows, join_rows
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
+from sybline.delivery.frames import join_marked_rows, join_rows
+from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import NotApplied, Overloaded, SyblineError
+from sybline.service.backpressure import find_publish_blocker
+from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_MARKS, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM

@@ -15,11 +15,11 @@ from sybline.amqp.locks import outwait_owner
 from sybline.amqp.misspellings import warn_of_arguments
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
-from sybline.api.admin.visibility import sees_queue, uses_messages
-from sybline.api.declarations import read_options
-from sybline.api.validation import check_binding_key, check_dead_letter_target, check_queue_name, check_routing_key
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
+from sybline.service.declarations import read_options
+from sybline.service.validation import check_binding_key, check_dead_letter_target, check_queue_name, check_routing_key
+from sybline.service.visibility import sees_queue, uses_messages
 from sybline.state_machine import commands
 from sybline.state_machine.access import forbidden
 from sybline.state_machine.actions import Action

@@ -14,7 +14,7 @@ from sybline.amqp.locks import outwait_consumers
 from sybline.amqp.names import random_name
 from sybline.amqp.queues import QueueMethods
 from sybline.amqp_codec import arguments, methods
-from sybline.api.errors import quote
+from sybline.service.errors import quote
 from sybline.state_machine.access import forbidden
 from sybline.state_machine.actions import Action
 from sybline.state_machine.replies import Reason, Rejected

@@ -7,8 +7,8 @@ from contextlib import suppress
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
 from sybline.amqp.errors import FAILURES
-from sybline.api.in_flight import Reservation
-from sybline.api.streams.consume import DISK_S
+from sybline.delivery.bodies import DISK_S
+from sybline.delivery.in_flight import Reservation
 from sybline.errors import Overloaded
 from sybline.util.tasks import Wakeup
 

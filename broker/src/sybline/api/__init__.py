@@ -1,4 +1,4 @@
-"""The client API: dispatch, authentication, validation and errors, shared by gRPC and REST.
+"""The gRPC adapter: the server, its dispatch, and the methods, which REST calls too.
 
 The subpackages `legacy`, `streams` and `admin` implement the services. They do not import each other.
 """

@@ -8,10 +8,12 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.credentials import Credentials
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_mapping import (
+from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
+from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
+from sybline.service.call import Call
+from sybline.service.credentials import Credentials
+from sybline.service.error_mapping import (
     invalid_login,
     other_users_password,
     pepper_differs,
@@ -19,9 +21,9 @@ from sybline.api.error_mapping import (
     unknown_user_named,
     user_exists,
 )
-from sybline.api.errors import CallError, no_session
-from sybline.api.gate import Gate
-from sybline.api.validation import (
+from sybline.service.errors import CallError, no_session
+from sybline.service.gate import Gate
+from sybline.service.validation import (
     check_assignment,
     check_new_password,
     check_new_user,
@@ -30,8 +32,6 @@ from sybline.api.validation import (
     check_user_name,
     invalid,
 )
-from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
-from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, show_permission
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_names
 from sybline.state_machine.actions import Action

@@ -11,9 +11,10 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from sybline import limits
-from sybline.api.errors import CallError, Word
-from sybline.api.validation import check_batch_keys, check_message, invalid
 from sybline.auth.tokens import CONSUMER_BYTES
+from sybline.delivery.columns import Columns
+from sybline.service.errors import CallError, Word
+from sybline.service.validation import check_batch_keys, check_message, invalid
 from sybline.state_machine.commands import EnqueueRun, PositionRange
 from sybline.util.binary import encode_varint
 from sybline.v1 import mq_pb2
@@ -182,6 +183,20 @@ def content_digest(content: Content) -> bytes:
 
 
 # --- responses ---
+def encode_collection(columns: Columns, ids: MessageIds) -> bytes:
+    """Return the messages as an encoded MessageCollection."""
+    chunks: list[bytes | memoryview] = []
+    for first, count, size, bodies in zip(
+        columns.positions, columns.counts, columns.sizes, columns.bodies, strict=True
+    ):
+        head, middle = encode_message_heads(ids.tag, size)
+        offset = 0
+        for id_ in range(first, first + count):
+            chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])
+            offset += size
+    return b"".join(chunks)
+
+
 def encode_message_heads(tag: bytes, size_bytes: int) -> tuple[bytes, bytes]:
     """Return the bytes before and after the position, for messages of one size in a MessageCollection."""
     middle = b"\x12" + encode_varint(size_bytes) if size_bytes else b""

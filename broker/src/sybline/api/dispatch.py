@@ -16,15 +16,16 @@ import structlog
 from google.protobuf.message import DecodeError
 
 from sybline import limits
-from sybline.api.call import Call, Context, HttpContext
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import abort_call, describe
-from sybline.api.errors import CallError, call_error, strip_traceback
-from sybline.api.gate import Gate
-from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
-from sybline.api.validation import invalid
+from sybline.api.statuses import abort_call
+from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.errors import SyblineError
+from sybline.service.call import Call, Context, HttpContext
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import describe
+from sybline.service.errors import CallError, call_error, strip_traceback
+from sybline.service.gate import Gate
+from sybline.service.validation import invalid
 
 log = structlog.get_logger(__name__)
 

@@ -14,18 +14,16 @@ from typing import TypeAlias
 from msgspec import structs
 
 from sybline import limits
-from sybline.api.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import forbidden, queue_not_found, rejection_error
-from sybline.api.gate import Gate
-from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.api.slow_readers import LargeResponses
-from sybline.api.validation import read_flag, read_wait_ms
-from sybline.api.waiters import LongCalls
 from sybline.delivery.batcher import Outcome
+from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import unwrap
 from sybline.delivery.polls import PollReports, poll_note
 from sybline.errors import NotApplied, SyblineError
+from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
+from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.member import MemberServices
+from sybline.service.validation import read_flag, read_wait_ms
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange
 from sybline.state_machine.replies import CheckedOut, Delivery, Rejected
@@ -61,10 +59,9 @@ class _LongPoll:
 class Fetcher:
     """Serves the consumers that poll with one method."""
 
-    def __init__(
-        self, parts: ApiContext, gate: Gate, long_calls: LongCalls, encode: Encode, *, lease_bytes: int
-    ) -> None:
+    def __init__(self, services: MemberServices, encode: Encode, *, lease_bytes: int) -> None:
         """A response has at most `lease_bytes` of bodies, unless it holds a single message."""
+        parts, gate = services.parts, services.gate
         self._log = parts.log
         self._machine = parts.machine
         self._polls = parts.polls
@@ -74,7 +71,8 @@ class Fetcher:
         self._reports = PollReports(parts.clock)
         self._encode = encode
         self._lease_bytes = lease_bytes
-        self._long_calls = long_calls
+        self._long_calls = services.long_calls
+        self._directory = services.directory
         self._large_responses = LargeResponses(parts.in_flight.sending)
 
     async def fetch(self, call: Call, queue: str, amount: int) -> bytes:
@@ -86,7 +84,7 @@ class Fetcher:
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
         if has_work is not None and self._machine().may_consume(queue, caller.user):
-            self._long_calls.consumers.polled(call, queue, amount)
+            self._directory.polled(call, queue, amount)
         response = _NOTHING
         if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
             response = await self._lease(call, queue, amount, is_repeated=is_repeated)

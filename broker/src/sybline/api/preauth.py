@@ -13,9 +13,9 @@ from typing import Any
 import grpc
 
 from sybline import limits
-from sybline.api.error_mapping import abort_call
-from sybline.api.errors import CallError, call_error
-from sybline.api.validation import invalid, too_large
+from sybline.api.statuses import abort_call
+from sybline.service.errors import CallError, call_error
+from sybline.service.validation import invalid, too_large
 
 
 async def read_request(context: Any, scope: asyncio.Timeout) -> Any:

@@ -1,10 +1,10 @@
 """Stores the publish of a unary call, under backpressure too (P-1, P-8). Both unary APIs use it."""
 
-from sybline.api.backpressure import find_publish_blocker
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import rejection_error
-from sybline.api.gate import Gate
+from sybline.service.backpressure import find_publish_blocker
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error
+from sybline.service.gate import Gate
 from sybline.state_machine.commands import Enqueue
 from sybline.state_machine.replies import AnyReply, Rejected
 

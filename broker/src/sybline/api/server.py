@@ -22,20 +22,17 @@ from sybline.api.admin.service import (
     QUEUES_SERVICE_NAME,
     build_admin_services,
 )
-from sybline.api.bodies import BodyReader
-from sybline.api.call import Context
-from sybline.api.context import ApiContext
-from sybline.api.convert import MessageIds
 from sybline.api.dispatch import Dispatcher
-from sybline.api.errors import CallError
-from sybline.api.gate import Gate
 from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
 from sybline.api.preauth import UnauthenticatedServices
 from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
 from sybline.api.streams.unary import MESSAGING_SERVICE_NAME, build_messaging_service
-from sybline.api.waiters import LongCalls
 from sybline.delivery.dead_letter_keys import supply_routing_keys
+from sybline.service.call import Context
+from sybline.service.context import ApiContext
+from sybline.service.errors import CallError
+from sybline.service.member import MemberServices
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.process import open_files_max
 
@@ -134,20 +131,8 @@ class ApiServer:
         self._server: grpc.aio.Server | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die
-        self.gate = Gate(parts)
-        self._dispatcher = Dispatcher(parts, self.gate)
-        self.bodies = BodyReader(
-            parts.log.payload,
-            parts.log.read_ahead,
-            MessageIds(parts.cluster_id),
-            parts.machine,
-            cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
-        )
-        self._long_calls = LongCalls(parts)
-        self.directory = self._long_calls.consumers
-        self._streams = StreamsService(
-            parts, self.gate, self._dispatcher, self.bodies, self._long_calls, age_s=connection_age_s
-        )
+        self.services = MemberServices(parts)
+        self._dispatcher = Dispatcher(parts, self.services.gate)
 
     @property
     def request_bytes_max(self) -> int:
@@ -171,13 +156,14 @@ class ApiServer:
             compression=grpc.Compression.NoCompression,  # Legacy clients cannot decompress (wire §3).
             maximum_concurrent_rpcs=limits.CALLS_AT_ONCE_MAX,
         )
+        services, dispatcher = self.services, self._dispatcher
         server.add_generic_rpc_handlers(
             (
-                build_mq_service(self.parts, self.gate, self._dispatcher, self.bodies, self._long_calls),
-                *build_admin_services(self.parts, self.gate, self._dispatcher, self.bodies, self.directory),
-                self._streams,
-                build_messaging_service(self.parts, self.gate, self._dispatcher, self.bodies, self._long_calls),
-                BackupsService(self.parts, self.gate, self._dispatcher, self._long_calls),
+                build_mq_service(services, dispatcher),
+                *build_admin_services(services, dispatcher),
+                StreamsService(services, dispatcher, age_s=self._connection_age_s),
+                build_messaging_service(services, dispatcher),
+                BackupsService(self.parts, services.gate, dispatcher, services.long_calls),
                 self._open_services(),
             )
         )
@@ -186,7 +172,7 @@ class ApiServer:
         self._server = server
         self._tasks = [
             supervise(_wait_for_termination(server), name="client API", die=self._die),
-            supervise(self.directory.keep_reporting(), name="consumer reports", die=self._die),
+            supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),
             supervise(supply_routing_keys(self.parts.log, self.parts.machine), name="dead-letter keys", die=self._die),
         ]
 
@@ -205,7 +191,7 @@ class ApiServer:
         responses are held back until clients have been told to reconnect and the port is closed.
         """
         self._health.end()
-        self._long_calls.end()
+        self.services.long_calls.end()
         server, self._server = self._server, None
         for task in self._tasks:
             task.cancel()

@@ -9,9 +9,9 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.in_flight import ByteSemaphore
+from sybline.delivery.in_flight import ByteSemaphore
 from sybline.errors import DeadlinePassed
+from sybline.service.call import Call
 
 
 class LargeResponses:

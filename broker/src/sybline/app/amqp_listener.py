@@ -38,7 +38,7 @@ def build_amqp_server(
     from sybline.amqp.server import AmqpServer
 
     context = AmqpContext(
-        api,
+        api.services,
         version=version("sybline"),
         virtual_host=settings.amqp.virtual_host,
         needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",

@@ -11,8 +11,6 @@ from typing import TYPE_CHECKING
 import structlog
 
 from sybline import limits
-from sybline.api.context import ApiContext, CertificateInUse, MemberHealthInfo
-from sybline.api.in_flight import InFlight
 from sybline.api.server import ApiServer
 from sybline.app.amqp_listener import build_amqp_server, fit_amqp_connections
 from sybline.app.http_listeners import HttpListeners, count_rest_ports, fit_rest_connections
@@ -29,9 +27,11 @@ from sybline.config.tls_settings import load_tls
 from sybline.definitions.administrator import FirstAdministrator
 from sybline.definitions.password_drift import PasswordDriftCheck
 from sybline.definitions.startup import ConfigurationApplier, load_definitions
+from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.member import Member
 from sybline.replication.recovery.recovery_order import carry_out_file
+from sybline.service.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
 from sybline.telemetry.losses import log_losses, write_losses
@@ -40,8 +40,8 @@ from sybline.telemetry.unreadiness import UnreadinessLog
 from sybline.util.fail_stop import end_process, supervise
 
 if TYPE_CHECKING:
-    from sybline.api.stored_sessions import StoredSessions
     from sybline.config.redis_options import FollowedStore
+    from sybline.service.stored_sessions import StoredSessions
 
 log = structlog.get_logger(__name__)
 
@@ -211,7 +211,7 @@ class MemberProcess:
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
         self._http.close_rest_port()
-        await self._api.directory.withdraw()
+        await self._api.services.directory.withdraw()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
         amqp = () if self._amqp is None else (self._amqp.drain(left_s),)
         await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s), *amqp)
@@ -296,8 +296,8 @@ class MemberProcess:
         settings = self._settings
         if settings.sessions.store != "redis":
             return None
-        from sybline.api.stored_sessions import StoredSessions  # Imported lazily to save memory.
         from sybline.config.redis_options import FollowedStore
+        from sybline.service.stored_sessions import StoredSessions  # Imported lazily to save memory.
 
         self._redis = redis = FollowedStore(settings)
         self._metrics.watch_session_store(lambda: not redis.store.trouble)

@@ -11,10 +11,10 @@ from typing import Final
 import structlog
 from pydantic import ValidationError
 
-from sybline.api.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.queue_options import LIMITS, QueueOptions
+from sybline.service.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.machine import StateMachine
 

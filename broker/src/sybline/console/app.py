@@ -23,8 +23,6 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
-from sybline.api.errors import CallError, Word
-from sybline.api.validation import invalid
 from sybline.client.errors import read_reason
 from sybline.client.listing import list_all
 from sybline.clock import Clock
@@ -45,6 +43,8 @@ from sybline.queue_options import LIMITS, POLICY_FIELDS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
+from sybline.service.errors import CallError, Word
+from sybline.service.validation import invalid
 from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
 

@@ -15,8 +15,8 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from sybline.api.errors import quote
-from sybline.api.validation import invalid
+from sybline.service.errors import quote
+from sybline.service.validation import invalid
 
 BASE_HEADER: Final = "Sybline-Console"
 _ROUTE: Final = re.compile(r"/(assets/[^/]+\.\w+|api/[^/]+|api/call/[^/]+/[^/]+)$")

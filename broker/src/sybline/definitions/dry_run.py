@@ -12,13 +12,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.api.admin.service import build_admin_services
-from sybline.api.bodies import BodyReader
-from sybline.api.context import CommonSetting, SettingSource
-from sybline.api.convert import MessageIds
 from sybline.api.dispatch import Dispatcher
-from sybline.api.errors import CallError
-from sybline.api.gate import Gate
-from sybline.api.in_memory import FixedSettings, build_in_memory_context
 from sybline.auth.password_hash_text import write_password_hash, write_pepper_id
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
@@ -29,6 +23,10 @@ from sybline.definitions.model import Change, Definition, Definitions, InvalidDe
 from sybline.errors import MembersTooOld
 from sybline.queue_options import QueueOptions
 from sybline.replication.lone_log import LoneLog
+from sybline.service.context import CommonSetting, SettingSource
+from sybline.service.errors import CallError
+from sybline.service.in_memory import FixedSettings, build_in_memory_context
+from sybline.service.member import MemberServices
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.state_machine.commands import (
@@ -95,14 +93,9 @@ class _Copy:
         self._log = _Log(clock)
         self._hasher = _Hasher()
         parts = build_in_memory_context(self._log, clock, self._hasher, _Settings(current.settings))
-        gate = Gate(parts)
-        self._dispatcher = Dispatcher(parts, gate)
-        build_admin_services(
-            parts,
-            gate,
-            self._dispatcher,
-            BodyReader(self._log.payload, self._log.read_ahead, MessageIds(""), parts.machine),
-        )
+        services = MemberServices(parts)
+        self._dispatcher = Dispatcher(parts, services.gate)
+        build_admin_services(services, self._dispatcher)
         self._log.apply(RaiseVersion(versions.KNOWN))
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
 

@@ -319,8 +319,8 @@ def decode_password(file: str, raw: bytes) -> str:
 
 def _read_settings(section: _Entry) -> dict[str, str]:
     """Return settings with their values as the cluster stores them. Null is "none"."""
-    from sybline.api.context import InvalidSetting
     from sybline.config.common import COMMON_KEYS, check_value
+    from sybline.service.context import InvalidSetting
 
     section.as_fields(sorted(COMMON_KEYS))
     settings = {}

@@ -3,11 +3,11 @@
 from typing import Any
 
 from sybline import limits
-from sybline.api.errors import CallError
 from sybline.auth.tokens import new_token
 from sybline.client.retries import Failure
 from sybline.errors import SyblineError
 from sybline.rest.calls import Dispatch, find_method
+from sybline.service.errors import CallError
 
 
 class InProcessClient:

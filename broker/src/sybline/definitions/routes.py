@@ -8,8 +8,6 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.api.errors import CallError, Word, build_text
-from sybline.api.validation import invalid
 from sybline.client.listing import Calling
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions
@@ -19,6 +17,8 @@ from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
 from sybline.rest.openapi import DEFAULT_RESPONSE
 from sybline.rest.operations import Operation, build_routes
+from sybline.service.errors import CallError, Word, build_text
+from sybline.service.validation import invalid
 from sybline.v1 import accounts_pb2
 
 _PATH: Final = "/definitions"

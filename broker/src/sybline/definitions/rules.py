@@ -3,8 +3,11 @@
 A member calls this before it starts with a definitions file, and the operator before it lets members restart with one.
 """
 
-from sybline.api.errors import CallError, build_text
-from sybline.api.validation import (
+from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
+from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
+from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
+from sybline.service.errors import CallError, build_text
+from sybline.service.validation import (
     check_binding_key,
     check_dead_letter_target,
     check_exchange_name,
@@ -14,9 +17,6 @@ from sybline.api.validation import (
     check_routing_key,
     check_user_name,
 )
-from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
-from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
 from sybline.state_machine.commands import Permission
 
 

@@ -14,7 +14,6 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.api.errors import CallError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.config.common import EffectiveSettings
 from sybline.definitions.file import parse_definitions, read_bytes
@@ -25,6 +24,7 @@ from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.rest.calls import Dispatch
+from sybline.service.errors import CallError
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession

@@ -10,10 +10,10 @@ from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
-from sybline.api.errors import CallError, Word, call_error
 from sybline.http.server import take_slot
 from sybline.rest.calls import AFTER_RESPONSE
 from sybline.rest.errors import error_response
+from sybline.service.errors import CallError, Word, call_error
 
 _RETRY_S: Final = 1.0
 _CHUNK_BYTES: Final = 256 * limits.KIB

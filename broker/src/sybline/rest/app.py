@@ -15,7 +15,6 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Mount, Route
 
 from sybline import limits
-from sybline.api.errors import CallError, call_error
 from sybline.http.server import has_certificate
 from sybline.rest.admission import RequestsInFlight, RestAdmission
 from sybline.rest.by_path import describe_path_routes, path_routes
@@ -32,6 +31,7 @@ from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
 from sybline.rest.original_openapi import describe_original
 from sybline.rest.try_page import page_routes
+from sybline.service.errors import CallError, call_error
 
 PREFIX: Final = "/api/v1"
 # Returns the OpenAPI paths for a prefix, and adds the schemas that they refer to.

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from starlette.requests import Request
 
-from sybline.api.call import TOKEN_KEY, USERNAME_KEY
 from sybline.auth.tokens import is_like_token
+from sybline.service.call import TOKEN_KEY, USERNAME_KEY
 
 
 class AuthorizationError(Exception):

@@ -13,11 +13,11 @@ from google.protobuf.message_factory import GetMessageClass
 from starlette.requests import ClientDisconnect, Request
 
 from sybline import limits
-from sybline.api.call import HttpContext
-from sybline.api.errors import BYTES_MAX, CallError, call_error
-from sybline.api.validation import too_large
 from sybline.rest.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
+from sybline.service.call import HttpContext
+from sybline.service.errors import BYTES_MAX, CallError, call_error
+from sybline.service.validation import too_large
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, mq_pb2, queues_pb2
 
 Build = Callable[[bytes], bytes]  # Converts an HTTP body to an encoded protobuf request.

@@ -5,10 +5,10 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.api.errors import CallError
-from sybline.api.password_callers import WRONG_PASSWORD
 from sybline.rest.authorization import AuthorizationError, challenge
 from sybline.rest.calls import status_of
+from sybline.service.errors import CallError
+from sybline.service.password_callers import WRONG_PASSWORD
 
 _NO_SESSION: Final = {"message": "Unauthorized, no consumer token found"}  # The original's text.
 

@@ -17,13 +17,13 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from sybline import limits
-from sybline.api.errors import CallError, Word, escape
-from sybline.api.validation import invalid
 from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.queue_options import FIELDS, LIMITS
 from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import check_selection
+from sybline.service.errors import CallError, Word, escape
+from sybline.service.validation import invalid
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import mq_pb2

@@ -17,9 +17,9 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from sybline import limits
-from sybline.api.call import IDEMPOTENCY_KEY, IN_LOG_KEY, REPEATED_KEY, WAIT_KEY
-from sybline.api.errors import CallError, Word
-from sybline.api.validation import invalid
+from sybline.service.call import IDEMPOTENCY_KEY, IN_LOG_KEY, REPEATED_KEY, WAIT_KEY
+from sybline.service.errors import CallError, Word
+from sybline.service.validation import invalid
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 API_HEADERS: Final = (IDEMPOTENCY_KEY, IN_LOG_KEY, REPEATED_KEY, WAIT_KEY)

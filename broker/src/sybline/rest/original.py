@@ -14,8 +14,6 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
-from sybline.api.errors import CallError, Word
-from sybline.api.validation import invalid
 from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
 from sybline.rest.authorization import AuthorizationError
@@ -27,6 +25,8 @@ from sybline.rest.calls import (
 )
 from sybline.rest.json_messages import add_path_fields, name_fields, read_object
 from sybline.rest.operations import Operation, build_routes
+from sybline.service.errors import CallError, Word
+from sybline.service.validation import invalid
 from sybline.state_machine.commands import Permission
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 

@@ -6,8 +6,8 @@ everything. JSON can distinguish them, and `"ids": []` is what a script sends wh
 
 from typing import Any, Final
 
-from sybline.api.errors import Word
-from sybline.api.validation import invalid
+from sybline.service.errors import Word
+from sybline.service.validation import invalid
 
 _REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"
 _END_SESSIONS: Final = "sybline.v1.EndSessionsRequest"

@@ -1,6 +1,6 @@
 """The message headers of one log entry, stored as columns in which each distinct header set appears once.
 
-A set is a byte string that `api.header_sets` encodes and decodes. Queues and checkpoints contain no headers: a
+A set is a byte string that `service.header_sets` encodes and decodes. Queues and checkpoints contain no headers: a
 message's position identifies its log entry, which holds the headers beside the body.
 """
 

@@ -8,22 +8,19 @@ import grpc
 
 from sybline import limits
 from sybline.api.admin.service import build_admin_services
-from sybline.api.bodies import BodyReader
-from sybline.api.context import InvalidSetting
-from sybline.api.convert import MessageIds
 from sybline.api.dispatch import Dispatcher
-from sybline.api.gate import Gate
-from sybline.api.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
 from sybline.api.legacy.service import build_mq_service
 from sybline.api.streams.service import StreamsService
 from sybline.api.streams.unary import build_messaging_service
-from sybline.api.waiters import LongCalls
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.client.calls import Call, Channel
 from sybline.clock import SystemClock
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.replication.lone_log import LoneLog
+from sybline.service.context import InvalidSetting
+from sybline.service.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
+from sybline.service.member import MemberServices
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin, OpenSession, PasswordHash, RaiseVersion, SetClock, Tick
 
@@ -39,15 +36,13 @@ class MemoryMember(Channel):
         self._log = log = LoneLog(clock)
         self._hasher = PasswordHasher(cost_n=2)
         parts = build_in_memory_context(log, clock, self._hasher, _NoSettings())
-        gate = Gate(parts)
-        dispatcher = Dispatcher(parts, gate)
-        bodies = BodyReader(log.payload, log.read_ahead, MessageIds(parts.cluster_id), parts.machine)
-        long_calls = LongCalls(parts)
+        services = MemberServices(parts)
+        dispatcher = Dispatcher(parts, services.gate)
         self._services = (
-            build_mq_service(parts, gate, dispatcher, bodies, long_calls),
-            *build_admin_services(parts, gate, dispatcher, bodies),
-            build_messaging_service(parts, gate, dispatcher, bodies, long_calls),
-            StreamsService(parts, gate, dispatcher, bodies, long_calls, age_s=limits.STREAM_AGE_S_MAX),
+            build_mq_service(services, dispatcher),
+            *build_admin_services(services, dispatcher),
+            build_messaging_service(services, dispatcher),
+            StreamsService(services, dispatcher, age_s=limits.STREAM_AGE_S_MAX),
         )
         self._calls: set[asyncio.Task[None]] = set()
         self._applied = asyncio.Event()

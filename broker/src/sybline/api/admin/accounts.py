@@ -5,17 +5,17 @@ from typing import Final
 
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.paging import paginate_names
-from sybline.api.audit import audit_password_hashes
-from sybline.api.call import Call
-from sybline.api.consumers import member_names
-from sybline.api.context import ApiContext
 from sybline.api.convert import read_session_id
-from sybline.api.error_mapping import rejection_error, unknown_user_named
-from sybline.api.errors import Word, build_text, call_error, no_session
-from sybline.api.gate import Gate, require_token
-from sybline.api.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
+from sybline.service.audit import audit_password_hashes
+from sybline.service.call import Call
+from sybline.service.consumers import member_names
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error, unknown_user_named
+from sybline.service.errors import Word, build_text, call_error, no_session
+from sybline.service.gate import Gate, require_token
+from sybline.service.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT, has_names

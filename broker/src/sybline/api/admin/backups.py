@@ -12,15 +12,15 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from sybline import limits
-from sybline.api.audit import audit_backup
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
 from sybline.api.dispatch import Dispatcher
-from sybline.api.errors import CallError, Word, call_error
-from sybline.api.gate import Gate
-from sybline.api.validation import invalid
-from sybline.api.waiters import LongCalls
 from sybline.replication.interface import PinnedSnapshot
+from sybline.service.audit import audit_backup
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.errors import CallError, Word, call_error
+from sybline.service.gate import Gate
+from sybline.service.validation import invalid
+from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.storage.errors import CorruptData

@@ -5,19 +5,19 @@ from itertools import islice
 from typing import Final
 
 from sybline.api.admin.paging import paginate_names, read_page_size
-from sybline.api.admin.visibility import manages, sees_queue
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import forbidden, rejection_error
-from sybline.api.gate import Gate
-from sybline.api.validation import (
+from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import forbidden, rejection_error
+from sybline.service.gate import Gate
+from sybline.service.validation import (
     check_binding_key,
     check_exchange_name,
     check_new_exchange_name,
     check_queue_name,
     invalid,
 )
-from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.service.visibility import manages, sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.queues.exchanges import Binding

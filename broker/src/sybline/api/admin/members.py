@@ -14,19 +14,6 @@ from sybline.api.admin.validation import (
     check_update,
     check_version,
 )
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.credentials import Credentials
-from sybline.api.error_mapping import (
-    change_error,
-    foreign_member,
-    not_a_voter,
-    not_transferred,
-    too_old,
-    unknown_member,
-    unreachable,
-)
-from sybline.api.gate import Gate
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import (
     AddLearner,
@@ -40,6 +27,19 @@ from sybline.membership.configuration import (
 from sybline.replication.calls.stop_verdict import may_stop
 from sybline.replication.interface import MemberIdentity, Membership
 from sybline.replication.pressure import ResourceAlarm
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.credentials import Credentials
+from sybline.service.error_mapping import (
+    change_error,
+    foreign_member,
+    not_a_voter,
+    not_transferred,
+    too_old,
+    unknown_member,
+    unreachable,
+)
+from sybline.service.gate import Gate
 from sybline.state_machine.actions import Action
 from sybline.v1 import admin_pb2 as admin
 

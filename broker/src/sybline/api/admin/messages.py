@@ -8,16 +8,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.api.bodies import BodyReader
-from sybline.api.call import IDEMPOTENCY_KEY, Call
-from sybline.api.context import ApiContext
 from sybline.api.convert import read_session_id
 from sybline.api.delivery_columns import show_dead_letter
-from sybline.api.error_mapping import queue_not_found, rejection_error
-from sybline.api.gate import Gate
-from sybline.api.header_sets import read_header_set
-from sybline.api.validation import check_idempotency_key, check_queue_name, invalid
-from sybline.api.wall_time import wall_time
+from sybline.delivery.bodies import BodyReader
+from sybline.service.call import IDEMPOTENCY_KEY, Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import queue_not_found, rejection_error
+from sybline.service.gate import Gate
+from sybline.service.header_sets import read_header_set
+from sybline.service.validation import check_idempotency_key, check_queue_name, invalid
+from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.labels import Label

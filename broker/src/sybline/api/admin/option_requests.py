@@ -5,9 +5,9 @@ from contextlib import contextmanager
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from sybline.api.errors import Word
-from sybline.api.validation import check_dead_letter_target, invalid
 from sybline.queue_options import LIMITS, InvalidOption, QueueOptions
+from sybline.service.errors import Word
+from sybline.service.validation import check_dead_letter_target, invalid
 from sybline.v1 import queues_pb2 as pb
 
 

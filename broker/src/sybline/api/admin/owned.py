@@ -2,12 +2,12 @@
 
 from sybline import limits
 from sybline.api.admin.accounts import parse_rights
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.credentials import Credentials
-from sybline.api.gate import Gate
-from sybline.api.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
 from sybline.role_names import own_role
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.credentials import Credentials
+from sybline.service.gate import Gate
+from sybline.service.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (

@@ -4,7 +4,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from sybline.api.validation import invalid
+from sybline.service.validation import invalid
 
 _PAGE_SIZE: Final = 100
 _PAGE_SIZE_MAX: Final = 1_000

@@ -5,17 +5,17 @@ from typing import Final, Literal
 
 from sybline.api.admin.option_requests import naming_invalid_options, read_creation, read_limits, read_requested
 from sybline.api.admin.paging import paginate_names
-from sybline.api.admin.visibility import sees_queue
-from sybline.api.call import Call
-from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiContext
-from sybline.api.declarations import change_limits, change_policy, resolve_limits, resolve_policy
-from sybline.api.error_mapping import forbidden, queue_not_found, rejection_error
-from sybline.api.gate import Gate
-from sybline.api.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
+from sybline.service.call import Call
+from sybline.service.consumers import ConsumerDirectory
+from sybline.service.context import ApiContext
+from sybline.service.declarations import change_limits, change_policy, resolve_limits, resolve_policy
+from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.gate import Gate
+from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
+from sybline.service.visibility import sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.policy import DEFAULT_POLICY

@@ -11,12 +11,9 @@ from sybline.api.admin.messages import MessageAdministration
 from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.settings import SettingsAdministration
-from sybline.api.bodies import BodyReader
-from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiContext
-from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Dispatcher, Method, Service
-from sybline.api.gate import Gate
+from sybline.service.credentials import Credentials
+from sybline.service.member import MemberServices
 from sybline.v1 import accounts_pb2, exchanges_pb2, queues_pb2
 from sybline.v1 import admin_pb2 as admin
 
@@ -26,21 +23,15 @@ EXCHANGES_SERVICE_NAME: Final = "sybline.v1.Exchanges"
 ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 
-def build_admin_services(
-    parts: ApiContext,
-    gate: Gate,
-    dispatcher: Dispatcher,
-    bodies: BodyReader,
-    consumers: ConsumerDirectory | None = None,
-) -> tuple[Service, ...]:
-    """Return the four services. `consumers` may be None if no other service runs, so that nothing consumes."""
-    consumers = consumers or ConsumerDirectory(parts)
+def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tuple[Service, ...]:
+    """Return the four services."""
+    parts, gate = services.parts, services.gate
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)
     settings = SettingsAdministration(parts, gate)
     owned = OwnerMethods(parts, gate, credentials)
     queues = _queue_methods(
-        QueueAdministration(parts, gate, consumers), MessageAdministration(parts, gate, bodies), owned
+        QueueAdministration(parts, gate, services.directory), MessageAdministration(parts, gate, services.bodies), owned
     )
     return (
         Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),

@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 from typing import Final
 
-from sybline.api.call import Call
-from sybline.api.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
-from sybline.api.errors import Word
-from sybline.api.gate import Gate
-from sybline.api.validation import invalid
+from sybline.service.call import Call
+from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
+from sybline.service.errors import Word
+from sybline.service.gate import Gate
+from sybline.service.validation import invalid
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import ChooseSettings
 from sybline.v1 import admin_pb2 as admin

@@ -1,11 +1,11 @@
-"""Validates the request fields of sybline.v1.Admin, as `api/validation.py` does for the other services."""
+"""Validates the request fields of sybline.v1.Admin, as `service/validation.py` does for the other services."""
 
 import re
 from typing import Final, Protocol
 
 from sybline import limits
 from sybline.addresses import split_address
-from sybline.api.validation import invalid
+from sybline.service.validation import invalid
 from sybline.v1 import admin_pb2
 
 _PRINTABLE: Final = re.compile(r"[!-~]+( [!-~]+)*")

@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds, RequestedIds, id_text
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
-from sybline.api.gate import Gate
-from sybline.api.validation import check_ack, check_ids
 from sybline.delivery.polls import is_yes, poll_query_note
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
+from sybline.service.gate import Gate
+from sybline.service.validation import check_ack, check_ids
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Nack
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply

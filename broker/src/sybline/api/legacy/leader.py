@@ -12,10 +12,10 @@ So `grpc.shared_address` selects the behavior.
 import contextlib
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
 from sybline.api.dispatch import FALSE_STATUS, OK_STATUS
 from sybline.errors import SyblineError
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
 from sybline.v1 import mq_pb2
 
 

@@ -1,14 +1,14 @@
 """Login and LogOut. A login returns once its token is replicated or stored, so every member accepts it (S-1)."""
 
 from sybline import limits
-from sybline.api.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
-from sybline.api.context import ApiContext
-from sybline.api.credentials import Credentials
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_mapping import invalid_login, rejection_error
-from sybline.api.gate import Gate, require_token
-from sybline.api.validation import check_credentials, read_flag
 from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.service.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
+from sybline.service.context import ApiContext
+from sybline.service.credentials import Credentials
+from sybline.service.error_mapping import invalid_login, rejection_error
+from sybline.service.gate import Gate, require_token
+from sybline.service.validation import check_credentials, read_flag
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
 from sybline.state_machine.read import Credential

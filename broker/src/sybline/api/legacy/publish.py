@@ -7,14 +7,14 @@ import asyncio
 from collections.abc import Sequence
 
 from sybline import limits
-from sybline.api.call import IDEMPOTENCY_KEY, Call
-from sybline.api.context import ApiContext
 from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.error_mapping import rejection_error
-from sybline.api.gate import Gate
 from sybline.api.publishing import store_publish
-from sybline.api.validation import check_batch_count, check_idempotency_key, check_message
+from sybline.service.call import IDEMPOTENCY_KEY, Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error
+from sybline.service.gate import Gate
+from sybline.service.validation import check_batch_count, check_idempotency_key, check_message
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Enqueue
 from sybline.state_machine.queues.publishing import check_run_count

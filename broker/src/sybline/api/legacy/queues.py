@@ -2,13 +2,13 @@
 
 from msgspec.structs import replace
 
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.declarations import match_existing
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.gate import Gate
-from sybline.api.validation import check_binding, check_new_queue, check_queue_name
 from sybline.queue_options import QueueOptions
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.declarations import match_existing
+from sybline.service.gate import Gate
+from sybline.service.validation import check_binding, check_new_queue, check_queue_name
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Unbind
 from sybline.v1 import mq_pb2

@@ -3,29 +3,26 @@
 from typing import Any, Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.bodies import BodyReader
-from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds
-from sybline.api.credentials import Credentials
 from sybline.api.dispatch import Dispatcher, Method, Service
-from sybline.api.gate import Gate
 from sybline.api.legacy.ack import AckMethods
 from sybline.api.legacy.fetch import FetchMethod
 from sybline.api.legacy.leader import LeaderMethod
 from sybline.api.legacy.login import SessionMethods
 from sybline.api.legacy.publish import PublishMethods
 from sybline.api.legacy.queues import Queues
-from sybline.api.waiters import LongCalls
+from sybline.service.context import ApiContext
+from sybline.service.credentials import Credentials
+from sybline.service.gate import Gate
+from sybline.service.member import MemberServices
 from sybline.v1 import mq_pb2 as mq
 
 SERVICE_NAME: Final = "MQ.MQEndpoints"
 
 
-def build_mq_service(
-    parts: ApiContext, gate: Gate, dispatcher: Dispatcher, bodies: BodyReader, long_calls: LongCalls
-) -> Service:
+def build_mq_service(services: MemberServices, dispatcher: Dispatcher) -> Service:
     """Return the service."""
-    return Service(SERVICE_NAME, dispatcher, _methods(parts, gate, FetchMethod(parts, gate, bodies, long_calls)))
+    return Service(SERVICE_NAME, dispatcher, _methods(services.parts, services.gate, FetchMethod(services)))
 
 
 def _methods(parts: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:

@@ -11,20 +11,19 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from sybline import limits
-from sybline.api.bodies import BodyReader
-from sybline.api.call import Call
-from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiContext
-from sybline.api.delivery_columns import Columns
-from sybline.api.error_mapping import rejection_error
-from sybline.api.gate import Gate
-from sybline.api.in_flight import LARGE_BYTES, body_bytes_of
+from sybline.api.delivery_columns import fill_response
 from sybline.api.preauth import read_request
-from sybline.api.validation import check_known_fields, check_queue_name, check_subscription, invalid
-from sybline.api.wall_time import wall_time
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.consumer import LEASE_MS, Consumer
+from sybline.delivery.bodies import DISK_S
+from sybline.delivery.columns import Columns
+from sybline.delivery.consumer import Consumer
+from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
+from sybline.service.call import Call
+from sybline.service.error_mapping import rejection_error
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
+from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack, PositionRange
 from sybline.state_machine.replies import Delivery, Rejected
@@ -32,7 +31,6 @@ from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome
 from sybline.v1 import streams_pb2 as pb
 
-DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
@@ -44,19 +42,12 @@ class ConsumeStream:
 
     _consumer: Consumer  # It exists once the first request is accepted.
 
-    def __init__(
-        self,
-        parts: ApiContext,
-        gate: Gate,
-        bodies: BodyReader,
-        directory: ConsumerDirectory,
-        call: Call,
-    ) -> None:
-        self._parts = parts
-        self._gate = gate
-        self._bodies = bodies
-        self._consumers = gate.consumers
-        self._directory = directory
+    def __init__(self, services: MemberServices, call: Call) -> None:
+        self._parts = services.parts
+        self._gate = services.gate
+        self._bodies = services.bodies
+        self._consumers = services.gate.consumers
+        self._directory = services.directory
         self._call = call
         self._requests = 0
         self._answered = 0  # The value of `answered` that the client has.
@@ -256,7 +247,7 @@ class ConsumeStream:
         self._consumer.sent(body_bytes, missing)
 
     def _write(self, response: pb.ConsumeResponse, columns: Columns) -> Awaitable[None]:
-        columns.fill(response, wall_time(self._parts))
+        fill_response(columns, response, wall_time(self._parts))
         return self._call.context.write(_BODIES.encode(response, columns.bodies, columns.body_bytes))
 
 

@@ -18,18 +18,18 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from sybline import limits
-from sybline.api.backpressure import find_publish_blocker
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import rejection_error
-from sybline.api.in_flight import LARGE_BYTES, Reservation
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
 from sybline.api.streams.publish_parts import cut, find_cut, is_light
-from sybline.api.validation import invalid
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.multiplexer import Multiplexer, resolve
+from sybline.delivery.in_flight import LARGE_BYTES, Reservation
+from sybline.delivery.multiplexer import resolve
 from sybline.errors import SyblineError
+from sybline.service.backpressure import find_publish_blocker
+from sybline.service.call import Call
+from sybline.service.error_mapping import rejection_error
+from sybline.service.member import MemberServices
+from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueuePart
 from sybline.state_machine.replies import Enqueued, PartEnqueued, PartlyEnqueued, PartRejected, Reason, Rejected
 from sybline.util.binary import encode_varint
@@ -78,10 +78,10 @@ class _Frame:
 class PublishStream:
     """One open stream."""
 
-    def __init__(self, parts: ApiContext, multiplexer: Multiplexer, call: Call) -> None:
-        self._parts = parts
+    def __init__(self, services: MemberServices, call: Call) -> None:
+        self._parts = parts = services.parts
         self._log = parts.log
-        self._multiplexer = multiplexer
+        self._multiplexer = services.gate.multiplexer
         self._replicating = parts.in_flight.replicating
         self._frames_bytes_max = parts.in_flight.budget.stream_bytes
         self._call = call

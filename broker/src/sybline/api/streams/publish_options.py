@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.api.errors import CallError, Word, strip_traceback
-from sybline.api.validation import check_binding_key, check_known_fields, invalid
+from sybline.service.errors import CallError, Word, strip_traceback
+from sybline.service.validation import check_binding_key, check_known_fields, invalid
 from sybline.state_machine.commands import Marks
 from sybline.v1 import streams_pb2 as pb
 

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.api.streams.publish_frame import ROW_MESSAGES, FrameContent
+from sybline.api.streams.publish_frame import FrameContent
+from sybline.delivery.frames import ROW_MESSAGES
 from sybline.state_machine.commands import EnqueueRun
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.publishing import SIZES_PER_RUN

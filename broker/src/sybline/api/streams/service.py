@@ -8,20 +8,16 @@ from typing import Final
 import grpc
 
 from sybline import limits
-from sybline.api.bodies import BodyReader
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
 from sybline.api.dispatch import Dispatcher
-from sybline.api.errors import call_error
-from sybline.api.gate import Gate
 from sybline.api.streams.consume import ConsumeStream
 from sybline.api.streams.publish import PublishStream
-from sybline.api.waiters import LongCalls
+from sybline.service.call import Call
+from sybline.service.errors import call_error
+from sybline.service.member import MemberServices
 from sybline.state_machine.accounts.outside import is_external
 
 STREAMS_SERVICE_NAME: Final = "sybline.v1.Streams"
 _AGE_JITTER: Final = 0.1  # Jitter, so that streams that started together do not end together.
-_Stream = PublishStream | ConsumeStream
 
 
 def longest_stream_s(age_s: float) -> float:
@@ -32,27 +28,18 @@ def longest_stream_s(age_s: float) -> float:
 class StreamsService(grpc.GenericRpcHandler):
     """Finds the handler of a stream by its path, and enforces the maximum stream age."""
 
-    def __init__(
-        self,
-        parts: ApiContext,
-        gate: Gate,
-        dispatcher: Dispatcher,
-        bodies: BodyReader,
-        long_calls: LongCalls,
-        *,
-        age_s: float,
-    ) -> None:
+    def __init__(self, services: MemberServices, dispatcher: Dispatcher, *, age_s: float) -> None:
         """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""
-        self._parts = parts
-        self._gate = gate
-        self._bodies = bodies
-        self._long_calls = long_calls
+        self._services = services
+        self._parts = services.parts
+        self._gate = services.gate
+        self._long_calls = services.long_calls
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
         self._handlers = {
             path: dispatcher.stream_handler(path, self._until_ended(build))
             for path, build in (
-                (f"/{STREAMS_SERVICE_NAME}/Publish", self._publish),
-                (f"/{STREAMS_SERVICE_NAME}/Consume", self._consume),
+                (f"/{STREAMS_SERVICE_NAME}/Publish", PublishStream),
+                (f"/{STREAMS_SERVICE_NAME}/Consume", ConsumeStream),
             )
         }
 
@@ -60,12 +47,12 @@ class StreamsService(grpc.GenericRpcHandler):
         """Return the handler of a call, or None if it is for another service."""
         return self._handlers.get(handler_call_details.method)
 
-    def _until_ended(self, build: Callable[[Call], _Stream]) -> Callable[[Call], Awaitable[None]]:
+    def _until_ended(self, build: type[PublishStream | ConsumeStream]) -> Callable[[Call], Awaitable[None]]:
         async def served(call: Call) -> None:
             if self._long_calls.has_ended:
                 text = "this member stops: open the stream on another one"
                 raise call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
-            stream = build(call)
+            stream = build(self._services, call)
             with self._long_calls.opened(call.caller.user, stream.end):
                 age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
                 if is_external(call.caller.consumer):  # The state machine does not know when its token expires.
@@ -78,9 +65,3 @@ class StreamsService(grpc.GenericRpcHandler):
                     timer.cancel()
 
         return served
-
-    def _publish(self, call: Call) -> PublishStream:
-        return PublishStream(self._parts, self._gate.multiplexer, call)
-
-    def _consume(self, call: Call) -> ConsumeStream:
-        return ConsumeStream(self._parts, self._gate, self._bodies, self._long_calls.consumers, call)

@@ -5,28 +5,26 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from sybline import limits
-from sybline.api.bodies import BodyReader
-from sybline.api.call import IDEMPOTENCY_KEY, Call
-from sybline.api.context import ApiContext
 from sybline.api.convert import MessageIds
-from sybline.api.delivery_columns import Columns, show_dead_letter
+from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.dispatch import Dispatcher, Method, Service
-from sybline.api.error_mapping import rejection_error
 from sybline.api.fetching import Fetcher
-from sybline.api.gate import Gate
-from sybline.api.header_sets import read_header_set
 from sybline.api.publishing import store_publish
 from sybline.api.streams.publish_frame import read_frame
-from sybline.api.validation import (
+from sybline.delivery.columns import Columns
+from sybline.delivery.consumer import LEASE_BYTES
+from sybline.service.call import IDEMPOTENCY_KEY, Call
+from sybline.service.error_mapping import rejection_error
+from sybline.service.header_sets import read_header_set
+from sybline.service.member import MemberServices
+from sybline.service.validation import (
     check_idempotency_key,
     check_known_fields,
     check_queue_name,
     check_routing_key,
     invalid,
 )
-from sybline.api.waiters import LongCalls
-from sybline.api.wall_time import wall_time
-from sybline.delivery.consumer import LEASE_BYTES
+from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import NO_MARKS, EnqueueFrame
 from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason
 from sybline.v1 import messaging_pb2 as pb
@@ -35,11 +33,9 @@ from sybline.v1 import streams_pb2
 MESSAGING_SERVICE_NAME: Final = "sybline.v1.Messaging"
 
 
-def build_messaging_service(
-    parts: ApiContext, gate: Gate, dispatcher: Dispatcher, bodies: BodyReader, long_calls: LongCalls
-) -> Service:
+def build_messaging_service(services: MemberServices, dispatcher: Dispatcher) -> Service:
     """Return the service."""
-    calls = _Messaging(parts, gate, bodies, long_calls)
+    calls = _Messaging(services)
     methods: tuple[Method[Any], ...] = (
         Method("PublishMessage", pb.PublishMessageRequest.FromString, calls.publish_message, is_publish=True),
         Method("FetchMessages", pb.FetchMessagesRequest.FromString, calls.fetch_messages),
@@ -50,12 +46,12 @@ def build_messaging_service(
 class _Messaging:
     """The methods of the service."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader, long_calls: LongCalls) -> None:
-        self._parts = parts
-        self._gate = gate
-        self._bodies = bodies
-        self._ids = MessageIds(parts.cluster_id)
-        self._fetcher = Fetcher(parts, gate, long_calls, self._encode, lease_bytes=LEASE_BYTES)
+    def __init__(self, services: MemberServices) -> None:
+        self._parts = services.parts
+        self._gate = services.gate
+        self._bodies = services.bodies
+        self._ids = MessageIds(services.parts.cluster_id)
+        self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
 
     async def publish_message(self, call: Call, request: pb.PublishMessageRequest) -> bytes:
         """Publish one message as a frame, so that it has the checks and rules of a stream."""

@@ -78,7 +78,7 @@ def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> Rejected
     """Return the first difference between a queue and its declaration, or None if they match.
 
     Programs declare their queues at every start, so a declaration that matched before an administrator changed the
-    limits still matches (Q-9). This compares encodings; `api.declarations` resolves those that mean the same.
+    limits still matches (Q-9). This compares encodings; `service.declarations` resolves those that mean the same.
     """
     has = existing.config if existing.declared != config else config
     fields = (

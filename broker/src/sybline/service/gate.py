@@ -6,14 +6,14 @@ state machine checks every permission again when it applies the command (A-3).
 
 from collections.abc import Sequence
 
-from sybline.api.audit import audit_change
-from sybline.api.call import Call, HttpContext
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import rejection_error
-from sybline.api.errors import call_error, no_session
-from sybline.api.password_callers import PasswordCallers
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.service.audit import audit_change
+from sybline.service.call import Call, HttpContext
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error
+from sybline.service.errors import call_error, no_session
+from sybline.service.password_callers import PasswordCallers
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.replies import AnyReply, Rejected

@@ -12,8 +12,8 @@ from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sybline import limits
-from sybline.api.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.v1 import mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.

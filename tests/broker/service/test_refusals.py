@@ -2,9 +2,10 @@
 
 import pytest
 
-import sybline.api.error_mapping as refusals
-from sybline.api.error_mapping import batch_ack_error, encode_details, rejection_error
-from sybline.api.errors import RESERVED_TEXTS
+import sybline.service.error_mapping as refusals
+from sybline.api.statuses import encode_details
+from sybline.service.error_mapping import batch_ack_error, rejection_error
+from sybline.service.errors import RESERVED_TEXTS
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 UUID = "6f1a2b3c-0000-0000-0000-00000000002a"

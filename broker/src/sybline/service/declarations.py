@@ -7,8 +7,8 @@ in the encoding of the existing queue.
 
 from typing import Any
 
-from sybline.api.error_mapping import rejection_error
 from sybline.queue_options import LIMITS, POLICY_FIELDS, QueueOptions, check_combination, check_dead_letter_queue
+from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.read import QueueStats
 from sybline.state_machine.replies import Reason, Rejected

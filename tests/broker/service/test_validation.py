@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api import validation
-from sybline.api.errors import CallError
+from sybline.service import validation
+from sybline.service.errors import CallError
 from sybline.v1 import mq_pb2 as mq
 
 ID = b"i" * 16

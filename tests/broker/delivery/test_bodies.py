@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline import limits
-from sybline.api.bodies import BodyReader, EntryBodies
-from sybline.api.convert import MessageIds, read_batch
+from sybline.api.convert import MessageIds, encode_collection, read_batch
+from sybline.delivery.bodies import BodyReader, EntryBodies
 from sybline.replication.calls.codec import decode_command, encode_request, thin
 from sybline.state_machine.commands import (
     Ack,
@@ -66,8 +66,12 @@ def one_by_one(index: int, bodies: list[bytes], *numbers: int) -> list[Delivery]
 
 
 def read(reader: BodyReader, deliveries: list[Delivery]) -> list[tuple[bytes, bytes]]:
-    parts = asyncio.run(reader.read("q", deliveries, within_s=WAIT_S))
-    answer = mq_pb2.MessageCollection.FromString(b"".join(parts))
+    async def encode() -> list[bytes]:
+        return [
+            encode_collection(each, IDS) async for each in reader.read_columns("q", deliveries, {}, within_s=WAIT_S)
+        ]
+
+    answer = mq_pb2.MessageCollection.FromString(b"".join(asyncio.run(encode())))
     return [(message.id, message.data) for message in answer.messages]
 
 
@@ -76,7 +80,7 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
     entries = Entries()
     entries.add(3, bodies)
     numbers = data.draw(st.lists(st.integers(0, len(bodies) - 1), unique=True))
-    got = read(BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), one_by_one(3, bodies, *numbers))
+    got = read(BodyReader(entries.payload, entries.read_ahead, StateMachine), one_by_one(3, bodies, *numbers))
     assert got == [(IDS.encode(3 * PER_ENTRY + n), bodies[n]) for n in numbers]
 
 
@@ -92,9 +96,7 @@ def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_a
 def test_a_run_is_delivered_in_order() -> None:
     entries = Entries()
     entries.add(3, [b"a", b"bb", b"cc", b"dd"])
-    got = read(
-        BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), [Delivery(3 * PER_ENTRY + 1, 3, 2, 0, 1)]
-    )
+    got = read(BodyReader(entries.payload, entries.read_ahead, StateMachine), [Delivery(3 * PER_ENTRY + 1, 3, 2, 0, 1)])
     assert [body for _, body in got] == [b"bb", b"cc", b"dd"]
 
 
@@ -102,14 +104,14 @@ def test_bodies_of_all_byte_values_come_back_byte_for_byte() -> None:
     bodies = [bytes(range(256)), "§".encode(), b"\n\n", b"\x00"]
     entries = Entries()
     entries.add(1, bodies)
-    got = read(BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), one_by_one(1, bodies, 0, 1, 2, 3))
+    got = read(BodyReader(entries.payload, entries.read_ahead, StateMachine), one_by_one(1, bodies, 0, 1, 2, 3))
     assert [body for _, body in got] == bodies
 
 
 def test_an_entry_is_decoded_once_for_many_fetches() -> None:
     entries = Entries()
     entries.add(1, [b"a", b"b"])
-    reader = BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine)
+    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine)
     for number in (0, 1, 0):
         read(reader, one_by_one(1, [b"a", b"b"], number))
     assert entries.reads == [1]
@@ -120,7 +122,7 @@ def test_the_cache_is_bounded_in_bytes_and_forgets_the_least_used() -> None:
     body = bytes(1_000)
     for index in (1, 2, 3):
         entries.add(index, [body])
-    reader = BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine, cache_bytes_max=3_500)
+    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=3_500)
     for index in (1, 2, 1, 3, 1):
         read(reader, one_by_one(index, [body], 0))
         assert reader.cache_bytes <= 3_500
@@ -135,7 +137,7 @@ def test_the_cache_is_bounded_in_bytes_and_forgets_the_least_used() -> None:
 def test_an_entry_above_the_bound_is_read_once_for_an_answer_and_not_kept() -> None:
     entries, bodies = Entries(), [bytes(5_000), b"x"]
     entries.add(1, bodies)
-    reader = BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine, cache_bytes_max=1_000)
+    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=1_000)
     assert [body for _, body in read(reader, one_by_one(1, bodies, 0, 1))] == bodies
     assert (entries.reads, reader.cache_bytes) == ([1], 0)
 
@@ -144,7 +146,7 @@ def test_a_message_that_was_settled_meanwhile_is_left_out() -> None:
     entries = Entries()
     entries.add(1, [b"a"])
     deliveries = [Delivery(9 * PER_ENTRY, 1, 1, 0, 1), *one_by_one(1, [b"a"], 0)]
-    got = read(BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), deliveries)
+    got = read(BodyReader(entries.payload, entries.read_ahead, StateMachine), deliveries)
     assert [body for _, body in got] == [b"a"]
 
 
@@ -152,7 +154,7 @@ def test_an_entry_of_another_kind_is_a_bug_and_no_missing_message() -> None:
     entries = Entries()
     entries.payloads[1] = encode_request(1, 1, 0, Tick())
     with pytest.raises(TypeError, match="entry 1 holds no messages but Tick"):
-        read(BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine), [Delivery(PER_ENTRY, 1, 1, 0, 1)])
+        read(BodyReader(entries.payload, entries.read_ahead, StateMachine), [Delivery(PER_ENTRY, 1, 1, 0, 1)])
 
 
 def test_what_is_on_disk_is_read_ahead_piece_by_piece_and_comes_in_order() -> None:
@@ -162,7 +164,7 @@ def test_what_is_on_disk_is_read_ahead_piece_by_piece_and_comes_in_order() -> No
     for index in range(1, 6):
         entries.add(index, bodies)
     deliveries = [each for index in range(1, 6) for each in one_by_one(index, bodies, 0, 1)]
-    reader = BodyReader(entries.payload, entries.read_ahead, IDS, StateMachine)
+    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine)
     assert [body for _, body in read(reader, deliveries)] == bodies * 5
     assert entries.asked == [[1, 2, 3, 4, 5], [3, 4, 5], [5]]
     read(reader, deliveries)
@@ -190,7 +192,7 @@ def drain_delayed(stride: int) -> int:
         index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, data, headers=headers, marks=marks)).index
         entries.payloads[index] = replicas.log[-1]
     machine = replicas.machine
-    reader = BodyReader(entries.payload, entries.read_ahead, IDS, lambda: machine, cache_bytes_max=80_000)
+    reader = BodyReader(entries.payload, entries.read_ahead, lambda: machine, cache_bytes_max=80_000)
 
     async def deliver(deliveries: Sequence[Delivery]) -> None:
         async for columns in reader.read_columns("q", deliveries, {}, within_s=WAIT_S):

@@ -14,10 +14,10 @@ from typing import Final
 import msgspec
 
 from sybline import limits
-from sybline.api.errors import CallError, call_error, no_session
 from sybline.auth.session_store import SessionStore, StoredSession, StoreUnreachable
 from sybline.clock import Clock
 from sybline.replication.interface import ReplicatedLog
+from sybline.service.errors import CallError, call_error, no_session
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, SINCE_VERSION, external_consumer
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine

@@ -3,13 +3,13 @@
 from typing import Final
 
 from sybline import limits
-from sybline.api.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import DEFAULTS, QueueOptions
 from sybline.replication.lone_log import LoneLog
+from sybline.service.context import ApiContext, ClusterSettingsView, CommonSetting, MemberHealthInfo
 
 _CLUSTER_ID: Final = "test"
 FOREVER_MS: Final = 10**12

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.api.errors import (
+from sybline.service.errors import (
     NO_LEADER_TEXT,
     NO_SESSION_TEXT,
     RESERVED_TEXTS,

@@ -8,8 +8,8 @@ from typing import Final
 
 import structlog
 
-from sybline.api.call import Call
 from sybline.queue_options import QueueOptions
+from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import AnyReply, Rejected

@@ -3,9 +3,7 @@
 import base64
 import binascii
 from collections.abc import Callable
-from typing import Final, TypeAlias, cast
-
-import grpc
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 from sybline import limits
 from sybline.auth.tokens import hash_token
@@ -23,9 +21,26 @@ _BEARER: Final = "bearer "
 _BASIC: Final = "basic "
 _NOBODY: Final = Caller("", b"")
 
-Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 # The token's hash, and the user name if one was sent with it.
 Token: TypeAlias = tuple[bytes, str | None]
+
+
+class Context(Protocol):
+    """The transport of a call. It has the methods of gRPC's servicer context that the member uses."""
+
+    def invocation_metadata(self) -> Any: ...
+
+    def time_remaining(self) -> float | None: ...
+
+    def peer(self) -> str: ...
+
+    async def read(self) -> bytes: ...
+
+    async def write(self, message: bytes, /) -> None: ...
+
+    async def send_initial_metadata(self, metadata: Any, /) -> None: ...
+
+    async def abort(self, code: Any, details: str, trailing_metadata: Any, /) -> None: ...
 
 
 class HttpContext:

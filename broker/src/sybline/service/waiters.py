@@ -9,9 +9,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sybline import limits
-from sybline.api.consumers import ConsumerDirectory
-from sybline.api.context import ApiContext
-from sybline.api.errors import call_error
+from sybline.service.errors import call_error
 
 _RETRY_AFTER_S: Final = 1.0
 
@@ -19,8 +17,7 @@ _RETRY_AFTER_S: Final = 1.0
 class LongCalls:
     """The open streams and long polls of this member."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self.consumers = ConsumerDirectory(parts)
+    def __init__(self) -> None:
         self._endings: set[Callable[[], None]] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
         self.has_ended = False  # Whether this member is shutting down.

@@ -6,10 +6,10 @@ from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from sybline import limits
-from sybline.api.in_flight import InFlight
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.throttle import LoginThrottle
 from sybline.clock import Clock
+from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
@@ -17,7 +17,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.util.memory_budget import largest_request_bytes
 
 if TYPE_CHECKING:
-    from sybline.api.stored_sessions import StoredSessions  # it imports Redis's client, which few members need
+    from sybline.service.stored_sessions import StoredSessions  # it imports Redis's client, which few members need
 
 
 class CallMetrics(Protocol):

@@ -5,7 +5,7 @@ from functools import partial
 from operator import add
 from typing import TypeAlias
 
-from sybline.api.context import ApiContext
+from sybline.service.context import ApiContext
 
 ToWall: TypeAlias = Callable[[int], int]
 

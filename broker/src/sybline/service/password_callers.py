@@ -16,11 +16,11 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.credentials import Credentials
-from sybline.api.errors import CallError, call_error
-from sybline.api.validation import check_credentials
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.credentials import Credentials
+from sybline.service.errors import CallError, call_error
+from sybline.service.validation import check_credentials
 from sybline.state_machine.accounts.outside import SINCE_VERSION
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.read import Credential

@@ -12,10 +12,9 @@ from typing import Any, Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
+from sybline.delivery.columns import AMQP_MARK, is_amqp_set
 from sybline.v1 import streams_pb2 as pb
 
-_AMQP_MARK: Final = b"\0"
-_GROWTH_MAX: Final = 6  # In JSON, one byte may become `null, ` or `\u0001`.
 _SHORT_STRING_BYTES_MAX: Final = 255
 _TIMESTAMP: Final = "timestamp"
 _SECONDS: Final = re.compile(r"0|[1-9][0-9]{0,18}")  # The texts that a timestamp of 64 bits restores.
@@ -33,17 +32,7 @@ _TEXT_PROPERTIES: Final = (
 
 def amqp_header_set(properties: bytes) -> bytes:
     """Return the set that stores valid AMQP properties."""
-    return b"" if properties == NO_PROPERTIES else _AMQP_MARK + properties
-
-
-def is_amqp_set(stored: bytes) -> bool:
-    """Return whether a set was published over AMQP."""
-    return stored[:1] == _AMQP_MARK
-
-
-def delivered_bytes_max(stored: bytes) -> int:
-    """Return an upper bound for the encoded size of `read_header_set`."""
-    return len(stored) * _GROWTH_MAX if is_amqp_set(stored) else len(stored)
+    return b"" if properties == NO_PROPERTIES else AMQP_MARK + properties
 
 
 def read_header_set(stored: bytes) -> pb.Headers:

@@ -8,12 +8,12 @@ from math import ceil
 import structlog
 
 from sybline import limits
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
-from sybline.api.error_mapping import invalid_login, no_users_yet
-from sybline.api.errors import CallError, call_error
 from sybline.auth.password_hash_text import write_pepper_id
 from sybline.errors import SyblineError
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import invalid_login, no_users_yet
+from sybline.service.errors import CallError, call_error
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read import Credential

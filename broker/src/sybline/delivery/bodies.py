@@ -1,4 +1,4 @@
-"""Reads the bodies of leased messages from the log and encodes them for delivery.
+"""Reads the bodies of leased messages from the log.
 
 Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
 Scattered delays need a few messages of every entry at a time. If those entries do not fit, the cache keeps excerpts.
@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Container, Itera
 from typing import Final, TypeAlias
 
 from sybline import limits
-from sybline.api.convert import MessageIds, encode_message_heads
-from sybline.api.delivery_columns import Columns, Row
+from sybline.delivery.columns import Columns, Row
+from sybline.delivery.consumer import LEASE_MS
 from sybline.errors import DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
@@ -27,6 +27,7 @@ from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.util.binary import NUMBERS
 
+DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
 _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
@@ -126,7 +127,6 @@ class BodyReader:
         self,
         payload: Callable[[int], bytes],
         read_ahead: Callable[[Sequence[int]], Awaitable[int]],
-        ids: MessageIds,
         machine: Callable[[], StateMachine],
         *,
         cache_bytes_max: int = limits.BODY_CACHE_BYTES_MAX,
@@ -135,7 +135,6 @@ class BodyReader:
         self._machine = machine
         self._payload = payload
         self._read_ahead = read_ahead
-        self._tag = ids.tag
         self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
         self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
         self._decoded_runs = 0  # Since the event loop was last given a turn for it.
@@ -145,17 +144,6 @@ class BodyReader:
     @property
     def cache_bytes(self) -> int:
         return self._cache_bytes
-
-    async def read(self, queue: str, deliveries: Sequence[Delivery], *, within_s: float) -> list[bytes]:
-        """Return the chunks of an encoded MessageCollection.
-
-        Raises:
-            DeadlinePassed: the disk took longer than `within_s`.
-        """
-        chunks: list[bytes] = []
-        async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
-            self._encode(part, entry, chunks)
-        return chunks
 
     async def read_columns(
         self, queue: str, deliveries: Sequence[Delivery], facts: Mapping[int, DeadLetterInfo], *, within_s: float
@@ -256,18 +244,6 @@ class BodyReader:
                 return set(missing[: await self._read_ahead(missing)])
         except TimeoutError as error:
             raise DeadlinePassed("the disk did not bring the bodies") from error
-
-    def _encode(self, part: _Part, entry: EntryBodies, chunks: list[bytes]) -> None:
-        """Append the messages that are still in the entry to an encoded MessageCollection."""
-        delivery, first_id, messages, position = part
-        number = position % _PER_ENTRY
-        bodies = entry.bodies
-        for first, count, offset, size in entry.find(number, messages, delivery.size_bytes):
-            head, middle = encode_message_heads(self._tag, size)
-            start = first_id + first - number
-            for id_ in range(start, start + count):
-                chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])
-                offset += size
 
     def _find(self, queue: str, part: _Part) -> _CacheKey | None:
         """Return under which key the cache has the messages of a part, if it does."""

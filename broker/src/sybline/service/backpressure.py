@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from sybline.api.errors import CallError, call_error
 from sybline.replication.interface import ReplicatedLog
 from sybline.replication.pressure import Resource
+from sybline.service.errors import CallError, call_error
 
 _NEW_RETRY_S: Final = 1.0
 _NEW_TEXT: Final = "nothing was done: this cluster is new, and takes messages once it has {} voting members"

@@ -1,4 +1,4 @@
-"""Maps failures of the lower layers to CallErrors, and CallErrors to gRPC statuses (wire contract §4.1, §6).
+"""Maps failures of the lower layers to CallErrors (wire contract §4.1, §6).
 
 Every `Reason` of the state machine, every `ChangeReason` of membership, and every exception of replication or hashing
 gets its status code and text here.
@@ -6,16 +6,8 @@ gets its status code and text here.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from typing import Final
 
-import grpc
-from google.protobuf.message import Message
-from google.rpc import (  # type: ignore[import-untyped]  # ships no types
-    error_details_pb2,
-    status_pb2,
-)
-
-from sybline.api.errors import CallError, Word, call_error, escape, no_leader, no_session, strip_traceback
 from sybline.errors import (
     Behind,
     DeadlinePassed,
@@ -28,6 +20,7 @@ from sybline.errors import (
     SyblineError,
 )
 from sybline.membership.configuration import ChangeReason, ChangeRejected
+from sybline.service.errors import CallError, Word, call_error, escape, no_leader, no_session
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
@@ -394,49 +387,9 @@ def _one_line(text: str) -> Word:
     return Word(" ".join(text.split()))
 
 
-# --- exceptions, and gRPC statuses ---
-DETAILS_KEY: Final = "grpc-status-details-bin"
-_DOMAIN: Final = "sybline"
+# --- exceptions ---
 _UPGRADE_S: Final = 10.0  # The time that a member may need to return from an upgrade.
 _TIMER_S: Final = 0.01  # A timer may fire this much too early.
-
-
-def code_of(error: CallError) -> grpc.StatusCode:
-    """Return the gRPC code."""
-    return grpc.StatusCode[error.code]
-
-
-def encode_details(error: CallError) -> bytes:
-    """Return the value of DETAILS_KEY: a google.rpc.Status with reason, retry delay and field."""
-    status = status_pb2.Status(code=code_of(error).value[0], message=error.text)
-    _add(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.facts))
-    if error.retry_after_s is not None:
-        retry = error_details_pb2.RetryInfo()
-        retry.retry_delay.FromMilliseconds(int(error.retry_after_s * 1000))
-        _add(status, retry)
-    if error.field:
-        bad = error_details_pb2.BadRequest()
-        bad.field_violations.add(field=error.field, description=error.text)
-        _add(status, bad)
-    encoded: bytes = status.SerializeToString(deterministic=True)
-    return encoded
-
-
-async def abort_call(context: "grpc.aio.ServicerContext[Any, Any]", error: CallError) -> None:
-    """Abort a call with an error. The handler must return afterwards.
-
-    gRPC raises AbortError here, stores it in the context, and raises it again after the handler returns. Its traceback
-    refers to the context, and that cycle would keep both, and any unread client data, in memory until the garbage
-    collector runs. So the traceback is stripped.
-    """
-    try:
-        await context.abort(code_of(error), error.text, ((DETAILS_KEY, encode_details(error)),))
-    except grpc.aio.AbortError as aborted:
-        strip_traceback(aborted)
-
-
-def _add(status: status_pb2.Status, detail: Message) -> None:
-    status.details.add().Pack(detail)
 
 
 def describe(error: SyblineError, remaining_s: float) -> CallError:

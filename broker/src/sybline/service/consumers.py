@@ -15,8 +15,6 @@ from urllib.parse import unquote
 
 from msgspec import structs
 
-from sybline.api.call import Call
-from sybline.api.context import ApiContext
 from sybline.delivery.consumer_reports import (
     REPORT_INTERVAL_S,
     ConsumerInfo,
@@ -27,6 +25,8 @@ from sybline.delivery.consumer_reports import (
 )
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.v1 import queues_pb2 as pb

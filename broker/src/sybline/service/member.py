@@ -1,0 +1,23 @@
+"""The services of one member, built once for all its adapters."""
+
+from sybline.delivery.bodies import BodyReader
+from sybline.service.consumers import ConsumerDirectory
+from sybline.service.context import ApiContext
+from sybline.service.gate import Gate
+from sybline.service.waiters import LongCalls
+
+
+class MemberServices:
+    """What an adapter calls."""
+
+    def __init__(self, parts: ApiContext) -> None:
+        self.parts = parts
+        self.gate = Gate(parts)
+        self.bodies = BodyReader(
+            parts.log.payload,
+            parts.log.read_ahead,
+            parts.machine,
+            cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
+        )
+        self.directory = ConsumerDirectory(parts)
+        self.long_calls = LongCalls()
