@@ -161,15 +161,15 @@ CLIENT_CONNECTIONS_MAX: Final = 20_000
 CLIENT_CONNECTIONS_MIN: Final = 64  # A member does not start unless its open file limit allows this many clients.
 CALLS_PER_CONNECTION_MAX: Final = 1_000  # The most concurrent calls on a connection. Further ones wait in the client.
 # The most open unauthenticated calls of each kind: login, leader discovery, health and reflection.
-STRANGERS_CALLS_MAX: Final = 2_500
+UNAUTHENTICATED_CALLS_MAX: Final = 2_500
 # The most unauthenticated calls whose request is still arriving. Each may use the memory of the largest request, so
 # fewer are allowed if that exceeds MESSAGE_BYTES_MAX.
-STRANGERS_AWAITED_MAX: Final = 64
-STRANGERS_REQUEST_S_MAX: Final = 5.0  # The timeout for receiving an unauthenticated request.
+UNAUTHENTICATED_AWAITED_MAX: Final = 64
+UNAUTHENTICATED_REQUEST_S_MAX: Final = 5.0  # The timeout for receiving an unauthenticated request.
 # The same timeout under overload. It is no shorter because a busy machine reads late.
-STRANGERS_REQUEST_S_MIN: Final = 0.5
+UNAUTHENTICATED_REQUEST_S_MIN: Final = 0.5
 # The largest unauthenticated request. It may stay in memory for the whole call.
-STRANGERS_REQUEST_BYTES_MAX: Final = 64 * KIB
+UNAUTHENTICATED_REQUEST_BYTES_MAX: Final = 64 * KIB
 LARGE_ANSWER_BYTES: Final = 64 * KIB  # A response above this size counts as large.
 LARGE_ANSWERS_PER_SESSION_MAX: Final = 8  # The most large responses that a session may leave unread.
 CREDENTIAL_LOOKS_MAX: Final = 3  # How often a call checks a password that others change concurrently.

@@ -13,7 +13,7 @@ from tests.support.waiting import HANG_S
 @pytest.fixture(autouse=True)
 def requests_have_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a pause of the machine, requests of callers without a session are read all the same."""
-    monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MAX", HANG_S)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MAX", HANG_S)
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.support.refusals import refused
 from tests.support.waiting import HANG_S, wait_until
 
 CALLS_MAX = 30
-STRANGERS_MAX = 10
+UNAUTHENTICATED_MAX = 10
 AWAITED_MAX = 5
 METHODS = (
     "/MQ.MQEndpoints/SubmitMessage",
@@ -35,9 +35,9 @@ METHODS = (
 async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
     """A member that takes few calls at once."""
     monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", CALLS_MAX)
-    monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", AWAITED_MAX)
-    monkeypatch.setattr(limits, "STRANGERS_CALLS_MAX", STRANGERS_MAX)
-    monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MIN", 0.0)  # calls here are few, but at once
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", AWAITED_MAX)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_CALLS_MAX", UNAUTHENTICATED_MAX)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)  # calls here are few, but at once
     async with serving_api() as serving:
         yield serving
 
@@ -63,7 +63,7 @@ async def test_calls_that_never_take_their_answer_keep_nobody_out(api: Api, clie
 
 
 async def test_a_request_that_is_given_up_as_another_comes_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     strangers = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
     late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
     for _ in range(2):  # turns of the loop: its time is up, and it has not noticed
@@ -76,8 +76,8 @@ async def test_a_request_that_is_given_up_as_another_comes_harms_nobody(monkeypa
 
 async def test_the_oldest_awaited_request_makes_room_whatever_its_method(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each may hold the memory of the largest request: their number counts, not that of each kind."""
-    monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 2)
-    monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MIN", 0.0)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 2)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
     methods = [UnauthenticatedCalls(awaited) for _ in range(3)]
     calls = [asyncio.create_task(method.read_request(_Context(), deadline_s=60.0)) for method in methods]
@@ -92,8 +92,8 @@ async def test_the_oldest_awaited_request_makes_room_whatever_its_method(monkeyp
 
 async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine thousands may call before the first request is handed to the member's loop."""
-    monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
-    for shortest_or_longest in ("STRANGERS_REQUEST_S_MIN", "STRANGERS_REQUEST_S_MAX"):
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
+    for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, HANG_S)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
     contexts = [_Context() for _ in range(100)]
@@ -106,8 +106,8 @@ async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkey
 
 
 async def test_requests_of_a_stream_are_awaited_like_all_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "STRANGERS_AWAITED_MAX", 1)
-    monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MIN", 0.0)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
     requests = UnauthenticatedCalls(awaited).read_requests(_Context())
     stream = asyncio.ensure_future(anext(requests))
@@ -123,7 +123,7 @@ async def test_requests_of_a_stream_are_awaited_like_all_others(monkeypatch: pyt
 @pytest.mark.parametrize("method", ["/MQ.MQEndpoints/Login", "/grpc.health.v1.Health/Watch"])
 async def test_a_request_that_needs_no_session_is_small(client: Client, method: str) -> None:
     """A stranger decides how long it is kept."""
-    too_many = limits.STRANGERS_REQUEST_BYTES_MAX
+    too_many = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX
     request = health_pb2.HealthCheckRequest(service="x" * too_many).SerializeToString()
     with refused("INVALID_ARGUMENT", f"exceeds the limit of {too_many} bytes"):
         async for _ in client.channel.unary_stream(method)(request, timeout=60):
@@ -131,7 +131,7 @@ async def test_a_request_that_needs_no_session_is_small(client: Client, method: 
 
 
 async def test_a_request_that_needs_no_session_is_not_waited_for_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "STRANGERS_REQUEST_S_MAX", 0.0)
+    monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MAX", 0.0)
     async with asyncio.timeout(60):
         with pytest.raises(CallError, match="the request did not arrive"):
             await UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX)).read_request(
@@ -156,7 +156,9 @@ async def test_who_watches_the_health_takes_no_calls_from_others(api: Api, clien
     async with Client(api.address) as stranger:
         stub = health_pb2_grpc.HealthStub(stranger.channel)
         watches = []
-        for _ in range(STRANGERS_MAX):  # one by one, because only AWAITED_MAX may have their request still to come
+        for _ in range(
+            UNAUTHENTICATED_MAX
+        ):  # one by one, because only AWAITED_MAX may have their request still to come
             watches.append(stub.Watch(request, timeout=60))
             await watches[-1].read()
         with refused("RESOURCE_EXHAUSTED", "number of calls without a session"):

@@ -91,7 +91,7 @@ async def test_a_path_that_is_no_text_is_one_that_nobody_serves(api: Api, client
 @pytest.mark.parametrize("connections", [1, 5])
 async def test_thousands_of_calls_at_once_are_all_answered(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """What gRPC refuses by itself, old clients hand to their application."""
-    for shortest_or_longest in ("STRANGERS_REQUEST_S_MIN", "STRANGERS_REQUEST_S_MAX"):
+    for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, SLOW_S)  # a slow machine reads the requests late …
     options = {
         **dict(OPTIONS),

@@ -73,12 +73,12 @@ class PendingRequests:
     """Bounds the unauthenticated requests that have not fully arrived, across all methods.
 
     Each can buffer up to the maximum request size. A normal request arrives at once, so the oldest is evicted first. It
-    still gets STRANGERS_REQUEST_S_MIN, because a busy member may read late.
+    still gets UNAUTHENTICATED_REQUEST_S_MIN, because a busy member may read late.
     """
 
     def __init__(self, request_bytes_max: int) -> None:
         """`request_bytes_max` is the size of the largest request that gRPC accepts."""
-        self._capacity = max(1, limits.STRANGERS_AWAITED_MAX * limits.MESSAGE_BYTES_MAX // request_bytes_max)
+        self._capacity = max(1, limits.UNAUTHENTICATED_AWAITED_MAX * limits.MESSAGE_BYTES_MAX // request_bytes_max)
         # The timeout of each request, oldest first, with the earliest time at which it may be evicted.
         self._timeouts: OrderedDict[asyncio.Timeout, float] = OrderedDict()
 
@@ -93,14 +93,14 @@ class PendingRequests:
             if not oldest.expired():
                 oldest.reschedule(keeps_until_s)
         now_s = asyncio.get_running_loop().time()
-        scope = asyncio.timeout_at(now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MAX))
-        self._timeouts[scope] = now_s + min(deadline_s, limits.STRANGERS_REQUEST_S_MIN)
+        scope = asyncio.timeout_at(now_s + min(deadline_s, limits.UNAUTHENTICATED_REQUEST_S_MAX))
+        self._timeouts[scope] = now_s + min(deadline_s, limits.UNAUTHENTICATED_REQUEST_S_MIN)
         try:
             request = await _read_next(context, scope)
         finally:
             self._timeouts.pop(scope, None)
         # The request stays in memory while the call lasts.
-        check_request_size(request, limits.STRANGERS_REQUEST_BYTES_MAX)
+        check_request_size(request, limits.UNAUTHENTICATED_REQUEST_BYTES_MAX)
         return request
 
 
@@ -115,11 +115,11 @@ class UnauthenticatedCalls:
         """Count a call until its client has read the response.
 
         Raises:
-            CallError: STRANGERS_CALLS_MAX calls are open already.
+            CallError: UNAUTHENTICATED_CALLS_MAX calls are open already.
         """
-        if self._calls >= limits.STRANGERS_CALLS_MAX:
+        if self._calls >= limits.UNAUTHENTICATED_CALLS_MAX:
             text = "number of calls without a session has reached the limit of {}"
-            most = limits.STRANGERS_CALLS_MAX
+            most = limits.UNAUTHENTICATED_CALLS_MAX
             raise call_error("RESOURCE_EXHAUSTED", text, most, reason="LIMIT", retry_after_s=1.0)
         self._calls += 1
         context.add_done_callback(self._leave)
@@ -143,7 +143,7 @@ class UnauthenticatedCalls:
             CallError: as `admit` and `AwaitedRequests.read_next`.
         """
         self.admit(context)
-        timeout_s = limits.STRANGERS_REQUEST_S_MAX
+        timeout_s = limits.UNAUTHENTICATED_REQUEST_S_MAX
         while True:
             request = await self._pending.read_next(context, deadline_s=timeout_s)
             if request is grpc.aio.EOF:

@@ -63,7 +63,7 @@ _HEADERS: Final = (
     (b"cache-control", b"no-cache"),
 )
 _FIRST_PAGE_SIZE: Final = 100  # The queues page shows this many until the full list has loaded.
-_SMALL_BYTES: Final = limits.STRANGERS_REQUEST_BYTES_MAX  # Request body limit without a session.
+_SMALL_BYTES: Final = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX  # Request body limit without a session.
 _LOGIN_FIELDS: Final = {"user": str, "password": str}
 _LOGIN_VALUES_MAX: Final = 100
 _TROUBLED_MAX: Final = 5  # Number of queues that the overview lists.
@@ -240,7 +240,7 @@ async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
 async def _read_login(request: Request) -> tuple[str, str]:
     """Return the user and the password. Anyone may send this request, so its size and its time are limited."""
     try:
-        async with asyncio.timeout(limits.STRANGERS_REQUEST_S_MAX):
+        async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
             given = parse_json(await read_body(request, _SMALL_BYTES), values_max=_LOGIN_VALUES_MAX)
     except TimeoutError as error:
         raise invalid("request", "the request body did not arrive in time") from error

@@ -160,7 +160,7 @@ class HttpCall(HttpContext):
     async def read(self) -> bytes:
         asked = self._asked
         if not isinstance(asked, bytes):
-            bytes_max = self.request_bytes_max if self._needs_session else limits.STRANGERS_REQUEST_BYTES_MAX
+            bytes_max = self.request_bytes_max if self._needs_session else limits.UNAUTHENTICATED_REQUEST_BYTES_MAX
             body = await read_body(self.request, bytes_max)
             _check_media_type(self.request.headers.get("content-type", ""), body)
             asked = asked(body)

@@ -100,7 +100,7 @@ def _check_headers(request: Request) -> None:
 async def _check_no_body(request: Request) -> None:
     body = b""
     try:
-        async with asyncio.timeout(limits.STRANGERS_REQUEST_S_MAX):
+        async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
             async for chunk in request.stream():
                 body += chunk
                 if len(body) > _EMPTY_BODY_BYTES_MAX:
