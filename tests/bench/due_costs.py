@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from sybline.api.delivery_columns import fill_response
 from sybline.delivery.bodies import BodyReader
 from sybline.replication.calls.codec import encode_request
 from sybline.state_machine.commands import Ack, Checkout, EnqueueFrame, PositionRange, Tick
@@ -63,7 +64,7 @@ async def measure(messages: int, body_bytes: int, *, is_mixed: bool = False) -> 
             leased = filler.apply(Checkout(root, "q", 10_000, 1 << 30, LEASE_MS)).deliveries
         with _timed(seconds, "bodies"):
             async for columns in reader.read_columns("q", *machine.dead_letters("q", leased), within_s=READ_S):
-                columns.fill(pb.ConsumeResponse(), int)
+                fill_response(columns, pb.ConsumeResponse(), int)
                 delivered += sum(columns.counts)
         ranges = tuple(PositionRange(*each) for each in sorted((each.position, each.count) for each in leased))
         with _timed(seconds, "ack"):
