@@ -263,14 +263,14 @@ class Journal(SegmentedLog):
         Raises:
             CorruptData: the record on disk is damaged; the member must stop.
         """
-        if self.first <= index <= self._last:
+        if self.first <= index <= self.last:
             return self.entry(index)
         cold = self.cold.tier.find(index)
         return None if cold is None else self._reader.entry(cold, index)
 
     def span(self, index: int) -> Span | None:
         """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
-        if self.first <= index <= self._last:
+        if self.first <= index <= self.last:
             return None if self._recent.get(index) else span_of(self._index.locate(index), index)
         cold = self.cold.tier.find(index)
         return None if cold is None else span_of(cold, index)
@@ -319,10 +319,10 @@ class Journal(SegmentedLog):
                 being written.
         """
         self._check_usable()
-        if not self.checkpoint_index < index <= self._durable or self._checkpoint_job is not None:
+        if not self.checkpoint_index < index <= self.durable or self._checkpoint_job is not None:
             raise LogRangeError(
                 f"checkpoint at {index}, the last one is at {self.checkpoint_index}, durable is "
-                f"{self._durable}, another one under way: {self._checkpoint_job is not None}"
+                f"{self.durable}, another one under way: {self._checkpoint_job is not None}"
             )
         leading = self._leading(self.margin_floor(index))
         first_of_log = self._index.segments[len(leading)].header.sequence
@@ -471,7 +471,7 @@ class Journal(SegmentedLog):
             self._leftovers.add(installation.path)
 
     def _has_entry(self, index: int, term: int) -> bool:
-        return self.first - 1 <= index <= self._last and self._terms.term(index) == term
+        return self.first - 1 <= index <= self.last and self._terms.term(index) == term
 
     def _adopt(self, installation: Installation, verified: Verified) -> bool:
         """Switch to a received generation and return True.
@@ -528,4 +528,4 @@ class Journal(SegmentedLog):
 
     def _truncation_floor(self) -> int:
         job = self._checkpoint_job.index if self._checkpoint_job is not None else 0
-        return max(self.checkpoint_index, job, self.first - 1, self._committed)
+        return max(self.checkpoint_index, job, self.first - 1, self.committed)

@@ -194,8 +194,9 @@ class RaftNode(RaftCore):
         self._append_proposals(now_s)
         if self.role_number == LEADER:
             self.replicator.replicate(now_s)
+        durable = self.journal.durable
         self.flush()
-        if self.role_number == LEADER and self.leadership.advance():
+        if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance():
             self.replicator.replicate(now_s)
         self._follow_changes()
         self._apply()

@@ -51,6 +51,12 @@ class SyncBatch:
 class SegmentedLog(ABC):
     """The log of one generation."""
 
+    # Only this class changes these. They are no properties, because each commit reads them dozens of times.
+    last: int  # The index of the last entry, durable or not, or 0 if there has been none.
+    durable: int  # The highest index that is known to be durable.
+    committed: int  # The highest index that is known to be committed. After a crash it may lack the last writes.
+    pending_bytes: int  # The size of the records that wait for `begin_sync`.
+
     def __init__(
         self,
         files: Files,
@@ -80,11 +86,11 @@ class SegmentedLog(ABC):
         self._index = index
         self._terms = terms
         self._terms.drop_before(self.first)
-        self._last = self._begun_last = self._durable = self._terms.last
-        self._committed = committed
-        self._begun_term = self._terms.term(self._last)
+        self.last = self._begun_last = self.durable = self._terms.last
+        self.committed = committed
+        self._begun_term = self._terms.term(self.last)
         self._pending: list[Record] = []
-        self._pending_bytes = 0
+        self.pending_bytes = 0
         self._batch: SyncBatch | None = None
         self._recent.clear()
         self._writer = SegmentWriter(
@@ -119,7 +125,7 @@ class SegmentedLog(ABC):
     def _close_log(self) -> None:
         """Mark the log as complete if all of it is durable, and close the files."""
         if not self._failed and self._batch is None and not self._pending:
-            self._writer.mark_durable(self._index.tail, self._committed)
+            self._writer.mark_durable(self._index.tail, self.committed)
         self._writer.close()
         self._reader.close()
 
@@ -130,24 +136,9 @@ class SegmentedLog(ABC):
         """Return the index of the first entry; in an empty log, of the next one."""
         return self._index.first
 
-    @property
-    def last(self) -> int:
-        """Return the index of the last entry, durable or not, or 0 if there has been none."""
-        return self._last
-
-    @property
-    def durable(self) -> int:
-        """Return the highest index that is known to be durable."""
-        return self._durable
-
-    @property
-    def committed(self) -> int:
-        """Return the highest index that is known to be committed. After a crash it may lack the last writes."""
-        return self._committed
-
     def note_committed(self, index: int) -> None:
         """Note that the entries up to `index` are committed. The next write stores this, at no extra cost."""
-        self._committed = max(self._committed, index)
+        self.committed = max(self.committed, index)
 
     @property
     def has_pending(self) -> bool:
@@ -170,13 +161,8 @@ class SegmentedLog(ABC):
         entries that are being written and for Raft's own entries.
         """
         tail, kept = self._index.tail, self._options.segment_bytes // 2
-        used = tail.length + self._pending_bytes + kept
+        used = tail.length + self.pending_bytes + kept
         return not self.is_full or used <= tail.header.allocated
-
-    @property
-    def pending_bytes(self) -> int:
-        """Return the size of the records that wait for `begin_sync`."""
-        return self._pending_bytes
 
     @property
     def log_bytes(self) -> int:
@@ -247,7 +233,7 @@ class SegmentedLog(ABC):
         entry = self._recent.get(index)
         if entry is None:
             segment = self._index.locate(index)
-            end = min(last, segment.next_index - 1, self._durable)
+            end = min(last, segment.next_index - 1, self.durable)
             yield from self._reader.entries(segment, index, end)
             return
         while entry is not None:
@@ -256,8 +242,8 @@ class SegmentedLog(ABC):
             entry = self._recent.get(index) if index <= last else None
 
     def _check_range(self, index: int) -> None:
-        if not self.first <= index <= self._last:
-            raise LogRangeError(f"entry {index} is outside the log, {self.first} to {self._last}")
+        if not self.first <= index <= self.last:
+            raise LogRangeError(f"entry {index} is outside the log, {self.first} to {self.last}")
 
     # ------------------------------------------------------------------ appending and truncating
 
@@ -267,7 +253,7 @@ class SegmentedLog(ABC):
         Raises:
             LogRangeError: an index is missing, a term is smaller than the one before, or larger than the current one.
         """
-        term, last = self._terms.term(self._last), self._last
+        term, last = self._terms.term(self.last), self.last
         for entry in entries:
             last += 1
             if entry.index != last or not term <= entry.term <= self.current_term:
@@ -278,10 +264,10 @@ class SegmentedLog(ABC):
             term = entry.term
         for entry in entries:
             self._terms.append(entry.term)
-            self._pending_bytes += RECORD_BYTES + len(entry.payload)
+            self.pending_bytes += RECORD_BYTES + len(entry.payload)
         self._pending.extend(entries)
         self._recent.add(entries)
-        self._last = last
+        self.last = last
 
     @abstractmethod
     def _truncation_floor(self) -> int:
@@ -293,22 +279,22 @@ class SegmentedLog(ABC):
         Raises:
             LogRangeError: a committed entry would be removed.
         """
-        if index > self._last:
+        if index > self.last:
             return
         if index <= self._truncation_floor():
             raise LogRangeError(f"cut at {index}, but {self._truncation_floor()} must stay")
         self._terms.truncate_from(index)
         self._recent.truncate_from(index)
         self._index.truncate_from(index)
-        self._last = index - 1
-        self._durable = min(self._durable, index - 1)
+        self.last = index - 1
+        self.durable = min(self.durable, index - 1)
         if self._batch is not None:
             self._batch.promise = min(self._batch.promise, index - 1)
         while self._pending and self._pending[-1].index >= index:
-            self._pending_bytes -= record_bytes(self._pending.pop())
+            self.pending_bytes -= record_bytes(self._pending.pop())
         if not self._pending and self._begun_last >= index:
             self._pending.append(Truncation(index, self._terms.term(index - 1)))
-            self._pending_bytes += RECORD_BYTES
+            self.pending_bytes += RECORD_BYTES
 
     # ------------------------------------------------------------------ making it durable
 
@@ -317,20 +303,20 @@ class SegmentedLog(ABC):
         if self._batch is not None or not self._pending:
             return None
         records, self._pending = self._pending, []
-        size = RECORD_BYTES + self._pending_bytes
-        self._pending_bytes = 0
+        size = RECORD_BYTES + self.pending_bytes
+        self.pending_bytes = 0
         tail = self._index.tail
         starts = tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_reserve
         if starts:
             tail = self._next_segment()
-        batch = SyncBatch(records, tail, tail.length, starts, self._last, min(self._committed, self._durable))
+        batch = SyncBatch(records, tail, tail.length, starts, self.last, min(self.committed, self.durable))
         offset = tail.length + RECORD_BYTES
         for record in records:
             if isinstance(record, Entry):
                 tail.offsets.append(offset)
             offset += record_bytes(record)
         tail.length = offset
-        self._begun_last, self._begun_term = self._last, self._terms.term(self._last)
+        self._begun_last, self._begun_term = self.last, self._terms.term(self.last)
         self._batch = batch
         return batch
 
@@ -391,8 +377,8 @@ class SegmentedLog(ABC):
         if batch is not self._batch:
             return
         self._batch = None
-        self._durable = batch.promise
-        self._recent.evict(self._durable)
+        self.durable = batch.promise
+        self._recent.evict(self.durable)
 
     def sync(self) -> None:
         """Make everything that was added durable, in the calling thread.
