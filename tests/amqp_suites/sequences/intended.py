@@ -29,6 +29,7 @@ _NO_COMMIT = r"(?:(?!\1 tx\.).*\n)*"
 _CHANGE_BEFORE_COMMIT = rf"^(.) publish.*\n{_NO_COMMIT}. (queue\.|exchange\.|disconnect).*\n{_NO_COMMIT}\1 tx\.commit\Z"
 _OVERSIZED = r"'x-max-length-bytes'[\s\S]*body_bytes=(9|140000) .*(\Z|[\s\S]*(tx\.commit|nack|reject).*\Z)"
 _MAY_PARK = r"\A(?=[\s\S]*'reject-publish')(?=[\s\S]*'x-dead-letter-exchange')"
+_CONSUMED_LENGTH_0 = r"'x-max-length(-bytes)?': 0[\s\S]*basic\.consume"
 _SINGLE = "'x-single-active-consumer': True"
 
 # Sybline closes the channel and changes nothing. RabbitMQ then does not get the step, and the sequence goes on.
@@ -55,6 +56,8 @@ BEHAVIOURS = (
     Intended("Length limits", r"^-. consumer .*basic\.deliver", r"publish.* count=[24]|tx\.commit", _LIMIT),
     Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority"),
     Intended("Length limits", _OTHER_MESSAGES, earlier=r"'x-max-length-bytes': 0[\s\S]*body_bytes=0"),
+    Intended("Length limits", r"^-.*reason=S:maxlen[\s\S]*^\+.*reason=S:expired", earlier=_CONSUMED_LENGTH_0),
+    Intended("Dead letters", r"^!.*queue is full", earlier=_MAY_PARK),
     Intended("Dead letters", r"^\+.*x-death", earlier=r"requeue=True[\s\S]*nack .*multiple=True$"),
     Intended("Dead letters", r"^\+.*x-death=.*count=l:([2-9]|\d\d)", earlier="x-dead-letter-routing-key"),
     Intended("Dead letters", r"^\+queue", r"basic\.(nack|reject)|tx\.commit", _MAY_PARK),
