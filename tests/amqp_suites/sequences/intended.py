@@ -65,6 +65,7 @@ BEHAVIOURS = (
     Intended("Short times", r"^\+.*getok", r"then=\('basic\.get'", "'x-message-ttl': 0"),
     Intended("Prefetch", r"^[-+]D consumer .*basic\.deliver", earlier=r"^D basic\.consume[\s\S]*^D basic\.qos"),
     Intended("Transactions", _OTHER_MESSAGES, earlier=_CHANGE_BEFORE_COMMIT),
+    Intended("Transactions", _rabbitmq_closes(506), r"tx\.commit", r"^(.) publish[\s\S]*queue\.delete"),
     Intended("Properties", r"^\+.*(expiration=(S:)?[-+0]\d|BCC=\[\])"),
     Intended("Single active consumer", r"^!.*use basic\.consume", r"then=\('basic\.get'", _SINGLE),
     Intended("Single active consumer", _rabbitmq_closes(403), r"basic\.consume.* exclusive=True", _SINGLE),
