@@ -54,6 +54,7 @@ BEHAVIOURS = (
     Intended("Length limits", _OTHER_MESSAGES, "requeue=True", _LIMIT),
     Intended("Length limits", rf"^ . replies: (\w+\.close|end of stream)[\s\S]*{_OTHER_MESSAGES}", earlier=_LIMIT),
     Intended("Length limits", r"^-. consumer .*basic\.deliver", r"publish.* count=[24]|tx\.commit", _LIMIT),
+    Intended("Length limits", r"^ . consumer .*basic\.deliver[\s\S]*^\+queue", "publish.* count=[24]", _LIMIT),
     Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority"),
     Intended("Length limits", _OTHER_MESSAGES, earlier=r"'x-max-length-bytes': 0[\s\S]*body_bytes=0"),
     Intended("Length limits", r"^-.*reason=S:maxlen[\s\S]*^\+.*reason=S:expired", earlier=_CONSUMED_LENGTH_0),
@@ -64,6 +65,9 @@ BEHAVIOURS = (
     Intended("Expiry", rf"{_OTHER_MESSAGES}|^[-+].*getok|^[-+]. confirms", earlier="'expiration': '-?0'"),
     Intended("Short times", r"^\+.*getok", r"then=\('basic\.get'", "'x-message-ttl': 0"),
     Intended("Prefetch", r"^[-+]D consumer .*basic\.deliver", earlier=r"^D basic\.consume[\s\S]*^D basic\.qos"),
+    Intended(
+        "Prefetch", r"^\+. consumer .*basic\.deliver", earlier=r"^(.) basic\.get[\s\S]*^\1 basic\.qos global_=True"
+    ),
     Intended("Transactions", _OTHER_MESSAGES, earlier=_CHANGE_BEFORE_COMMIT),
     Intended("Transactions", _rabbitmq_closes(506), r"tx\.commit", r"^(.) publish[\s\S]*queue\.delete"),
     Intended("Properties", r"^\+.*(expiration=(S:)?[-+0]\d|BCC=\[\])"),
