@@ -5,7 +5,7 @@ import base64
 from typing import Any
 from urllib.parse import urlencode
 
-from sybline.state_machine.commands import AnyCommand
+from sybline.state_machine.commands import AnyCommand, ResetAccess
 from sybline.state_machine.replies import Rejected
 from sybline_operator import limits
 from sybline_operator.cluster import kubernetes_api
@@ -122,6 +122,11 @@ class World:
     # --- the broker ---
     def by_hand(self, command: AnyCommand) -> None:
         assert not isinstance(reply := self.api.log.apply(command), Rejected), reply
+
+    def reset_access(self) -> None:
+        """Do to the users what a restore does, and log the administrator in again."""
+        self.by_hand(ResetAccess(self.api.admin.user, None))
+        self.api.open_admin_session()
 
     def publish(self, key: str) -> None:
         self.by_hand(batch(self.api.admin, (key, b"precious")))

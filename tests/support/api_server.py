@@ -146,11 +146,15 @@ class Api:
         password = await self.hasher.hash(ADMIN_PASSWORD, deadline_s=HANG_S)
         assert self.log.apply(RaiseVersion(versions.KNOWN)) == Done()
         assert self.log.apply(BootstrapAdmin(ADMIN, password)) == Done()
+        self.open_admin_session()
+        await self.server.start()
+
+    def open_admin_session(self) -> None:
+        """Open the session of `admin`."""
         credential = self.log.machine.credential(ADMIN)
         assert credential is not None
         opened = self.log.apply(OpenSession(ADMIN, credential.epoch, b"#" * 32, self.admin.consumer, 10**12))
         assert isinstance(opened, SessionOpened)
-        await self.server.start()
 
     def _read_first_admin(self) -> tuple[str, str]:
         assert self.may_read.wait(HANG_S)

@@ -1,4 +1,4 @@
-"""Queues and users that a controller manages: owners, conditional deletion and password rotation (M-1 to M-5)."""
+"""Queues and users that a controller manages: owners, conditional deletion and password rotation (M-1 to M-6)."""
 
 from typing import Any
 
@@ -18,6 +18,7 @@ from sybline.state_machine.commands import (
     Permission,
     ReleaseUser,
     RenewPasswordHash,
+    ResetAccess,
     SetPassword,
     SetQueueOwner,
 )
@@ -42,6 +43,11 @@ def replicas() -> Replicas:
 def apply_user(replicas: Replicas, password: PasswordHash | None = FIRST, **fields: Any) -> AnyReply:
     command = ApplyUser(replicas.root, "ann", ONE, "", (), "{}", READING, password, "1", GRACE_MS)
     return replicas.apply(replace(command, **fields))
+
+
+def restore(replicas: Replicas) -> None:
+    assert replicas.apply(ResetAccess("root", None)) == Done()
+    replicas.root = replicas.session("after the restore")
 
 
 def passwords(replicas: Replicas) -> tuple[PasswordHash, PasswordHash | None]:
@@ -121,6 +127,35 @@ def test_an_applied_user_has_exactly_its_roles_and_stays_disabled(replicas: Repl
     replicas.apply(AssignRole(replicas.root, "ann", "DENY"))
     assert apply_user(replicas) == Done()
     assert machine.roles_of("ann") == ("DENY", "user.ann")
+
+
+def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: Replicas) -> None:
+    machine = replicas.machine
+    apply_user(replicas)
+    apply_user(replicas, SECOND)
+    replicas.user("unowned", "CONSUMER")
+    restore(replicas)
+    assert [machine.permits(name, Action.GET_MESSAGES, "orders") for name in ("ann", "unowned")] == [False, True]
+    assert apply_user(replicas, None) == Done()
+    assert not machine.permits("ann", Action.GET_MESSAGES, "orders")
+    revoked = replicas.login("ann", "revoked")
+    assert apply_user(replicas, THIRD) == Done()
+    assert (machine.roles_of("ann"), passwords(replicas)) == (("user.ann",), (THIRD, None))
+    assert replicas.apply(DeleteQueue(revoked, "orders")) == Rejected(Reason.UNAUTHENTICATED)
+    apply_user(replicas, FIRST)
+    assert passwords(replicas) == (FIRST, THIRD), "later rotations have their grace period"
+
+
+@pytest.mark.parametrize("is_before", [True, False])
+def test_a_user_that_an_administrator_disables_around_a_restore_stays_so(replicas: Replicas, is_before: bool) -> None:
+    apply_user(replicas)
+    if not is_before:
+        restore(replicas)
+    assert replicas.apply(AssignRole(replicas.root, "ann", "DENY")) == Done()
+    if is_before:
+        restore(replicas)
+    assert apply_user(replicas) == Done()
+    assert "DENY" in replicas.machine.roles_of("ann")
 
 
 def test_a_controller_takes_neither_a_root_user_nor_itself_nor_a_shared_role(replicas: Replicas) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from sybline.client.url import parse_url
 from sybline.state_machine.actions import NAMED_ACTIONS, Action
-from sybline.state_machine.commands import AssignRole, DeleteUser, SetPassword
+from sybline.state_machine.commands import AssignRole, DeleteUser, SetPassword, UnassignRole
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S
 
@@ -161,7 +161,8 @@ async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, p
     assert (USER in world.machine.user_names(), world.machine.user_owner(USER)) == (stays, None)
 
 
-async def test_a_restore_revives_no_revoked_login(world: World) -> None:
+@pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
+async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
         return bool(world.machine.permits(f"shop.{name}", Action.SUBMIT_MESSAGE, "shop.orders"))
 
@@ -174,11 +175,14 @@ async def test_a_restore_revives_no_revoked_login(world: World) -> None:
         world.delete(paths[name], is_seen=False)
     del world.kube.objects[world.secret_path("app")]
     world.put_secret("blocked", "of someone else")
+    if is_held_by_broker:
+        world.reset_access()
+        assert not any(map(may_publish, paths)), "before the operator has looked"
     world.set_cluster(cluster_uid="8", tenants=[{"namespace": "shop", "prefix": "shop."}])
     await world.settle()
     assert (await accepts(world, revoked), await accepts(world, world.secret("app")["SYB_PASSWORD"])) == (False, True)
     assert [name for name in paths if may_publish(name)] == ["app"]
-    assert world.events().count("UserDisabled") == 2
+    assert world.events().count("UserDisabled") == 3
     before = world.machine.applied_index
     await world.settle()
     assert world.machine.applied_index == before
@@ -191,3 +195,18 @@ async def test_a_restore_revives_no_revoked_login(world: World) -> None:
     world.user("app", rotatePassword="again")
     await world.settle()
     assert await accepts(world, current), "later rotations have their grace period"
+
+
+async def test_a_user_that_was_enabled_by_hand_between_two_restores_returns_with_its_resource(world: World) -> None:
+    tenants = [{"namespace": "shop", "prefix": "shop."}]
+    path = world.user("app")
+    await world.settle()
+    world.delete(path, is_seen=False)
+    world.set_cluster(cluster_uid="8", tenants=tenants)
+    await world.settle()
+    world.by_hand(UnassignRole(world.api.admin, USER, "DENY"))
+    world.reset_access()
+    world.set_cluster(cluster_uid="9", tenants=tenants)
+    world.user("app")
+    await world.settle()
+    assert (world.reason(path), "Rejected" in world.events()) == ("Applied", False)

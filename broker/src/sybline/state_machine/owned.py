@@ -1,4 +1,4 @@
-"""The commands with which a controller manages queues and users (M-1 to M-5).
+"""The commands with which a controller manages queues and users (M-1 to M-6).
 
 Each names the owner that the controller expects, so of two controllers only one succeeds.
 """
@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.role_names import ROLE_PREFIX, own_role
 from sybline.state_machine.access import authorise, unlist
 from sybline.state_machine.accounts import admin as accounts
-from sybline.state_machine.accounts import roles
+from sybline.state_machine.accounts import login, roles
 from sybline.state_machine.accounts.accounts import User
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.actions import Action
@@ -106,7 +106,11 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
             assert command.password is not None
             user = state.accounts.add_user(command.username, command.password, meta.index)
             state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
-        _set_password(state, meta, user, command)
+        if command.password is not None and state.ownership.is_held(user.name):
+            _set_password(state, meta, user, structs.replace(command, grace_ms=0))
+            _enable_held(state, user)
+        else:
+            _set_password(state, meta, user, command)
         _set_roles(state, user, own, command.roles)
         return Done()
 
@@ -160,7 +164,7 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
     is_delivered = owned is None or bool(owned.password_version)
     if owned is None or owned.epoch != user.epoch:
         is_delivered = owned is None  # An adopted user keeps its password for a while, but one set by hand is undone.
-        owned = OwnedUser(command.owner, user.epoch, meta.index, "")
+        owned = OwnedUser(command.owner, user.epoch, meta.index, "", is_held=state.ownership.is_held(user.name))
     owned = structs.replace(owned, owner=command.owner)
     if command.password is not None:
         owned = structs.replace(owned, password_version=command.password_version)
@@ -177,6 +181,14 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
     else:
         owned = structs.replace(owned, previous_until_ms=until_ms)
     state.ownership.users.put(user.name, owned)
+
+
+def _enable_held(state: State, user: User) -> None:
+    """Enable a restored user, and end the sessions that were opened with the password of the backup (M-6)."""
+    state.ownership.end_hold(user.name)
+    login.end_all(state, user.name)
+    if roles.DENY in user.roles:
+        state.accounts.unassign(user, user.roles[roles.DENY])
 
 
 def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...]) -> None:

@@ -3,9 +3,9 @@
 The rules are in `owned`. An owner restricts only other controllers; administrators can still change everything.
 """
 
-from typing import Final
+from typing import ClassVar, Final
 
-from msgspec import msgpack
+from msgspec import msgpack, structs
 
 from sybline.state_machine.commands import Owner, PasswordHash
 from sybline.state_machine.pages import Capture, PageReader, Table
@@ -23,6 +23,8 @@ class OwnedUser(Stored, frozen=True):
     password_version: str  # Chosen by the owner. It is empty until the owner has delivered the password.
     previous: PasswordHash | None = None
     previous_until_ms: int = 0
+    is_held: bool = False  # A restore has disabled the user, and the owner's next password enables it (M-6).
+    fields_since: ClassVar = {"is_held": 4}
 
 
 _queues_decoder = msgpack.Decoder(list[tuple[str, Owner]])
@@ -52,6 +54,14 @@ class Ownership:
         """Remove the owner of a user, if it has one, and with it the previous password."""
         if name in self.users:
             self.users.remove(name)
+
+    def is_held(self, name: str) -> bool:
+        """Return whether a user awaits its owner after a restore."""
+        return name in self.users and self.users[name].is_held
+
+    def end_hold(self, name: str) -> None:
+        """Forget that a user awaits its owner."""
+        self.users.put(name, structs.replace(self.users[name], is_held=False))
 
     # --- checkpoints ---
     def dump(self) -> bytes:

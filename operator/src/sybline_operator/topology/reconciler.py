@@ -238,7 +238,7 @@ class _Reconcile:
         try:
             if not hold_back(self._topology, user):
                 return
-            reason, text = "UserDisabled", f"Disabled the restored user {name} until a SyblineUser is applied to it"
+            reason, text = "UserDisabled", f"The restored user {name} is disabled, because no SyblineUser is applied"
         except Rejected as error:
             reason, text = "UserNotDisabled", f"The restored user {name} has no SyblineUser, and can log in: {error}"
         self._reporter.record_event(self._topology.cluster, "Warning", reason, text)

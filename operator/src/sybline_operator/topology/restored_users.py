@@ -1,6 +1,7 @@
 """Keeps a restore from reviving logins: a user from a backup is disabled until a resource is applied to it.
 
-Until then its owner keeps the UID of the cluster that was backed up, so a crash at any point only repeats work.
+Since state version 4 the restore itself disables it (M-6). This also covers older images and a forced recovery.
+Until a resource is applied, the user's owner keeps the UID of the old cluster, so a crash only repeats work.
 """
 
 import json
@@ -8,6 +9,7 @@ from typing import Final
 
 from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2 as pb
+from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Topology, read_owner_data
 
 DISABLED: Final = "DENY"  # The role of a disabled user.
@@ -16,12 +18,11 @@ _DISABLED_HERE: Final = "disabled"  # In an owner's data: the operator has disab
 
 
 def hold_back(topology: Topology, user: pb.User) -> bool:
-    """Disable a user from a backup, and return whether it did. It does so once, so that it can be undone."""
+    """Disable a user from a backup, and return False if that was done before, so that it can be undone."""
     name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
     if data.get(_HELD_IN) == cluster_uid:
         return False
-    is_enabled = DISABLED not in user.roles
-    data |= {_HELD_IN: cluster_uid, _DISABLED_HERE: is_enabled or data.get(_DISABLED_HERE, False)}
+    data |= {_HELD_IN: cluster_uid, _DISABLED_HERE: DISABLED not in user.roles or data.get(_DISABLED_HERE, False)}
     request = pb.ApplyUserRequest(
         username=name,
         owner=pb.Owner(name=user.owner.name, data=json.dumps(data)),
@@ -32,7 +33,7 @@ def hold_back(topology: Topology, user: pb.User) -> bool:
     topology.broker.call("Accounts.ApplyUser", request)
     user.owner.CopyFrom(request.owner)
     user.roles.append(DISABLED)
-    return is_enabled
+    return True
 
 
 def let_in(topology: Topology, user: pb.User, password_version: str) -> None:
@@ -40,4 +41,8 @@ def let_in(topology: Topology, user: pb.User, password_version: str) -> None:
     if user.password_version != password_version:
         topology.broker.call("Accounts.EndSessions", pb.EndSessionsRequest(username=user.name))
     if read_owner_data(user.owner).get(_DISABLED_HERE) and DISABLED in user.roles:
-        topology.broker.call("Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=DISABLED))
+        try:
+            topology.broker.call("Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=DISABLED))
+        except Rejected as error:
+            if error.broker_reason != "ROLE_NOT_ASSIGNED":  # The broker has enabled it with the password.
+                raise

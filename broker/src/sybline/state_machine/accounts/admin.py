@@ -261,15 +261,20 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
     role = accounts.role(command.role)
     if role is None:
         return Rejected(Reason.ROLE_NOT_FOUND, command.role)
-    if role.name in user.roles:
+    is_new = role.name not in user.roles
+    ends_hold = role.name == roles.DENY and state.ownership.is_held(user.name)  # Its owner must not enable it (M-6).
+    if not (is_new or ends_hold):
         return _ALREADY
     if role.denies(Action.UNASSIGN_ROLE) and accounts.is_last_root(user):
         return Rejected(Reason.LAST_ROOT)
-    if len(user.roles) >= limits.ROLES_PER_USER_MAX:
+    if is_new and len(user.roles) >= limits.ROLES_PER_USER_MAX:
         return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
 
     def change() -> AnyReply:
-        accounts.assign(user, role)
+        if ends_hold:
+            state.ownership.end_hold(user.name)
+        if is_new:
+            accounts.assign(user, role)
         return Done()
 
     return change

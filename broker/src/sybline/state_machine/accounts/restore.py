@@ -1,9 +1,12 @@
 """The first command of a cluster that was restored from a backup (ADR-0018)."""
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.state_machine.accounts import login, roles
 from sybline.state_machine.commands import PasswordHash, ResetAccess
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.ownership import OwnedUser
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 
@@ -16,9 +19,25 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
             login.end_all(state, user.name)
         if command.password is not None and state.accounts.is_bootstrapped:
             _make_administrator(state, command.username, command.password, meta.index)
+        if state.version >= OwnedUser.fields_since["is_held"]:
+            _hold_owned_users(state)
         return Done()
 
     return change
+
+
+def _hold_owned_users(state: State) -> None:
+    """Disable the users of controllers, which may have revoked their logins since the backup (M-6)."""
+    accounts, deny = state.accounts, state.accounts.role(roles.DENY)
+    assert deny is not None
+    for user in accounts:
+        owned = state.ownership.users.get(user.name)
+        if owned is None or roles.ROOT in user.roles or roles.DENY in user.roles:
+            continue
+        if len(user.roles) >= limits.ROLES_PER_USER_MAX:  # The owner assigns it again, unless it was added by hand.
+            accounts.unassign(user, next(reversed(user.roles.values())))
+        accounts.assign(user, deny)
+        state.ownership.users.put(user.name, structs.replace(owned, is_held=True))
 
 
 def _make_administrator(state: State, name: str, password: PasswordHash, epoch: int) -> None:
