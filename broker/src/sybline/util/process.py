@@ -63,6 +63,11 @@ def tune_memory(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
     gc.freeze()
     gc.enable()
     gc.set_threshold(*GC_THRESHOLDS)
+    map_large_buffers(large_buffer_bytes)
+
+
+def map_large_buffers(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
+    """Make malloc return each large buffer to the system when it is freed."""
     mallopt = getattr(_C_LIBRARY, "mallopt", None)
     if mallopt is not None:
         mallopt(_M_MMAP_THRESHOLD, large_buffer_bytes)

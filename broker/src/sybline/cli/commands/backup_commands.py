@@ -24,6 +24,7 @@ from sybline.cli.profiles import ProfileError
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.cli.signals import Stopped, run_until_stopped
 from sybline.config import ConfigError
+from sybline.util.process import map_large_buffers
 from sybline.util.text import escape_controls
 
 _PROGRESS_S: Final = 2.0
@@ -34,6 +35,7 @@ _REMAINING_MAX: Final = 120  # backups in the result of a backup, for the same r
 def run(arguments: Namespace) -> int:
     """Run a command, print its result or error, and return the exit status."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    map_large_buffers()  # Otherwise the heap of each thread retains several chunks.
     try:
         result = _COMMANDS[arguments.action](_open_repository(arguments), arguments)
     except (UsageError, ProfileError) as error:
