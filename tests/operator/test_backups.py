@@ -1,20 +1,25 @@
 """Backups and restores in whole reconciles, with Jobs whose outcome the test decides."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from sybline.cli.main import build_parser
+from sybline_operator.cluster.backups import Backups, too_old_for_backups
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, network
 from sybline_operator.manifests.workload import pod_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import RESTORE_ANNOTATION, Names
+from sybline_operator.planning.decision import Goal
 from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.operator.desired import NAMES, wanted
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_once, settle
+from tests.operator.planner_loop import settle as settle_world
+from tests.operator.world import World
 
 S3 = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
 BACKUP = {"s3": S3, "schedule": "@daily"}
@@ -50,6 +55,12 @@ def end_job(kube: Kube, path: str, container: str, report: Json, at: str = NOW) 
             "containerStatuses": [{"name": container, "state": state}],
         },
     }
+
+
+def add_request(kube: Kube, **more: Json) -> None:
+    about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
+    spec = {"cluster": {"name": "orders"}}
+    kube.objects[REQUEST] = {"metadata": {**about, "creationTimestamp": NOW}, "spec": spec, **more}
 
 
 def begin_restore(kube: Kube) -> None:
@@ -148,13 +159,29 @@ def test_a_request_says_what_it_waits_for(kube: Kube) -> None:
         reconcile(Context(KubernetesApi(kube.new_client()), "sybline:1", now=lambda: NOW), "shop", "orders")
         return kube.objects[REQUEST]["status"]["conditions"][0]["reason"]
 
-    about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
-    kube.objects[REQUEST] = {"metadata": {**about, "creationTimestamp": NOW}, "spec": {"cluster": {"name": "orders"}}}
+    add_request(kube)
     assert reason() == "NotConfigured"
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     assert reason() == "ClusterNotAvailable"
     del kube.objects[CLUSTER]
     assert reason() == "ClusterNotFound"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("version", "phase"), [("0.2.0", "Failed"), ("0.3.0", "Running"), ("0.20.0", "Running")])
+def test_a_request_fails_while_one_member_has_no_online_backup(kube: Kube, version: str, phase: str) -> None:
+    world = World("a")
+    settle_world(world, Goal(3, "a"))
+    seen = world.observe()
+    statuses = {pod: replace(each, version="0.4.0") for pod, each in seen.statuses.items()}
+    statuses["orders-1"] = replace(statuses["orders-1"], version=version)
+    add_request(kube)
+    Backups(KubernetesApi(kube.new_client()), wanted(backup=BACKUP), {}, now=NOW).reconcile(
+        is_bootstrapped=True, is_available=True, too_old=too_old_for_backups(replace(seen, statuses=statuses))
+    )
+    status, has_job = kube.objects[REQUEST]["status"], any(path.startswith(JOBS) for path in kube.objects)
+    assert (status["phase"], has_job) == (phase, phase == "Running")
+    assert status["message"].endswith("are older: orders-1") == (phase == "Failed")
 
 
 def hold_open(kube: Kube, path: str) -> None:
@@ -201,14 +228,10 @@ def test_a_verification_reaches_the_status_and_the_metrics_but_is_no_backup(kube
     ],
 )
 def test_a_request_expires_when_a_later_backup_finds_its_backup_gone(kube: Kube, later: Json, phase: str) -> None:
-    about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
-    kube.objects[REQUEST] = {
-        "metadata": {**about, "creationTimestamp": NOW},
-        "spec": {"cluster": {"name": "orders"}},
-        "status": {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"},
-    }
-    kube.objects[REQUEST]["status"]["conditions"] = [{"type": "Ready", "status": "True", "lastTransitionTime": NOW}]
+    status = {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"}
+    conditions = [{"type": "Ready", "status": "True", "lastTransitionTime": NOW}]
+    add_request(kube, status={**status, "conditions": conditions})
     end_job(kube, f"{JOBS}/later", "backup", {**RESULT, "location": S3["url"], "cluster_uid": "a", **later})
     reconcile_once(kube)
     assert kube.objects[REQUEST]["status"]["phase"] == phase
