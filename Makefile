@@ -190,7 +190,7 @@ e2e-tenants: sync  ## queues and users across namespaces, 1,000 of them, and wit
 	$(E2E) e2e-tenants-here
 
 e2e-operations: LONG = 1
-e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash
+e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash, OLD_IMAGE=one of 0.2.0
 	$(E2E) e2e-operations-here
 
 e2e-down: sync  ## end what e2e with KEEP=1 left running
@@ -207,7 +207,7 @@ e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
 e2e-operations-here:
-	$(BIN)/python -m tests.e2e.operations --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
+	$(BIN)/python -m tests.e2e.operations --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)') --old-image '$(OLD_IMAGE)'
 
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')

@@ -4,15 +4,11 @@ The operator runs on this machine with the chart's permissions, as in `tenants.p
 a webhook, and store encrypted backups on this machine.
 """
 
-import argparse
 import json
-import re
 import secrets
 import sys
 import tempfile
-import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -22,16 +18,13 @@ from sybline.client.access import Access
 from sybline.client.broker import Broker
 from sybline.client.errors import BrokerError
 from sybline.v1 import queues_pb2
-from tests.e2e.api_server import define_clusters, own_namespace
 from tests.e2e.backup_store import await_backup, host_address, request_backup
-from tests.e2e.chosen import use_or_exit
-from tests.e2e.crash_matrix import check_routes
 from tests.e2e.declared import Team, administrator
-from tests.e2e.installation import CHARTS, tell_state
+from tests.e2e.installation import CHARTS
 from tests.e2e.kube import Failed, Json, Kube, Unsupported, run, wait_for
 from tests.e2e.life import GONE_S, SETTLED_S, Life, reason_in
 from tests.e2e.pod_webhook import ACCOUNT, OPT_OUT, pod_webhook
-from tests.e2e.tenants import Run
+from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
 from tests.support.faulty_s3 import ROLE_TOKEN, FaultyS3, flipped
 
 QUEUE: Final = "shop.orders"
@@ -168,20 +161,9 @@ class Operations:
         """`helm --wait` fails for a cluster that cannot start and a queue that is not allowed, and not otherwise."""
 
         def install(kube: Kube, chart: Path, timeout_s: int, *more: str) -> None:
+            wait = ("--wait", f"--timeout={timeout_s}s")
             try:
-                run(
-                    [
-                        "helm",
-                        "install",
-                        "it",
-                        str(chart),
-                        "-n",
-                        kube.namespace,
-                        "--wait",
-                        f"--timeout={timeout_s}s",
-                        *more,
-                    ]
-                )
+                run(["helm", "install", "it", str(chart), "-n", kube.namespace, *wait, *more])
             finally:
                 run(["helm", "uninstall", "it", "-n", kube.namespace])
 
@@ -277,6 +259,7 @@ class Operations:
 
 
 STEPS: Final = (
+    Operations.install_in_a_mesh,
     Operations.start_empty_beside_another_cluster,
     Operations.restore_under_a_quota,
     Operations.expire_requests_but_not_pinned_ones,
@@ -290,39 +273,15 @@ STEPS: Final = (
 
 def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], allow_abbrev=False)
-    parser.add_argument("--image", required=True, help="the broker's image, loaded into the nodes")
-    parser.add_argument("--old-image", default="", help="that of release 0.2.0, likewise")
-    parser.add_argument("--only", default="", help="a regular expression for the names of steps")
+    parser = build_parser(__doc__)
+    parser.add_argument("--old-image", default="", help="an image of release 0.2.0, loaded into the nodes")
     arguments = parser.parse_args()
-    use_or_exit()
-    check_routes()
-    define_clusters()
-    failures = 0
-    with ExitStack() as stack:
-        own, tenant = (Kube(stack.enter_context(own_namespace())) for _ in range(2))
-        life, host = Life(own, arguments.image), host_address(own)
-        operator = stack.enter_context(
-            Run(life, tenant, Path(stack.enter_context(tempfile.TemporaryDirectory()))).operator
-        )
-        store = stack.enter_context(FaultyS3(host))
-        stack.enter_context(pod_webhook(own, host, store.endpoint))
-        print(f"namespace {own.namespace}; the operator logs to {operator.log_file}", flush=True)
-        operations = Operations(life, tenant, store, arguments.old_image)
-        for step in (
-            Operations.install_in_a_mesh,
-            *(each for each in STEPS if re.search(arguments.only, each.__name__)),
-        ):
-            began_s, verdict = time.monotonic(), "ok"
-            try:
-                step(operations)
-            except Unsupported as error:
-                verdict = f"not run: {error}"
-            except (Failed, AssertionError) as error:
-                failures, verdict = failures + 1, f"FAILED: {error!r}"
-                tell_state(own)
-            print(f"{step.__name__}: {time.monotonic() - began_s:.0f} s, {verdict}", flush=True)
-    return 1 if failures else 0
+    with operated_namespaces(arguments.image) as (life, tenant, _):
+        host = host_address(life.kube)
+        with FaultyS3(host) as store, pod_webhook(life.kube, host, store.endpoint):
+            operations = Operations(life, tenant, store, arguments.old_image)
+            steps = {each.__name__: partial(each, operations) for each in STEPS}
+            return run_steps(steps, f"install_in_a_mesh|{arguments.only}", life.kube)  # The others need the first.
 
 
 if __name__ == "__main__":

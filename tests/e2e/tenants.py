@@ -3,7 +3,6 @@
 The operator runs on this machine, as in the crash matrix, with only the permissions that the chart grants.
 """
 
-import argparse
 import json
 import re
 import sys
@@ -11,7 +10,6 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -19,15 +17,13 @@ from sybline.client.broker import Broker
 from sybline.client.errors import BrokerError
 from sybline.v1 import queues_pb2
 from sybline_operator import limits
-from tests.e2e.api_server import define_clusters, own_namespace
-from tests.e2e.chosen import use_or_exit
-from tests.e2e.crash_matrix import check_routes
 from tests.e2e.declared import Team, administrator
 from tests.e2e.host_operator import HostOperator
-from tests.e2e.installation import OPERATOR_CHART, RELEASE, delete_namespace
+from tests.e2e.installation import delete_namespace
 from tests.e2e.kube import Failed, Kube, run, wait_for
 from tests.e2e.life import SETTLED_S, Life
 from tests.e2e.scenarios import resources
+from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
 from tests.support.ports import free_port
 
 QUEUES: Final = 950
@@ -50,27 +46,9 @@ WRONG_SPECS: Final = (
 class Run:
     """A cluster, a tenant and their operator."""
 
-    def __init__(self, life: Life, tenant: Kube, directory: Path) -> None:
+    def __init__(self, life: Life, tenant: Kube, operator: HostOperator, listen: str) -> None:
         self.life, self.own, self.shop = life, Team(life, life.kube), Team(life, tenant)
-        self._listen = f"127.0.0.1:{free_port()}"
-        self.operator = HostOperator(
-            life.kube.namespace,
-            image=life.image,
-            environment={"KUBECONFIG": str(self._grant(directory))},
-            arguments=("--namespace", tenant.namespace, "--listen", self._listen),
-        )
-
-    def _grant(self, directory: Path) -> Path:
-        """Create the chart's account and roles, and return a kubeconfig of that account."""
-        kube = self.life.kube
-        watched = f"watchNamespaces={{{kube.namespace},{self.shop.kube.namespace}}}"
-        show = ["--set", watched, "--set", "replicas=1", "--show-only", "templates/rbac.yaml"]
-        roles = run(["helm", "template", RELEASE, str(OPERATOR_CHART), "-n", kube.namespace, *show])
-        run(["kubectl", "apply", "-f", "-"], text=roles)
-        config = json.loads(run(["kubectl", "config", "view", "--minify", "--flatten", "-o", "json"]))
-        config["users"][0]["user"] = {"token": kube.kubectl("create", "token", RELEASE, "--duration=2h").strip()}
-        (directory / "kubeconfig").write_text(json.dumps(config))
-        return directory / "kubeconfig"
+        self.operator, self._listen = operator, listen
 
     def reject_wrong_specs(self) -> None:
         """The schema rejects what it can, and a condition names the rest."""
@@ -202,31 +180,12 @@ class Run:
 
 def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], allow_abbrev=False)
-    parser.add_argument("--image", required=True, help="the broker's image, loaded into the nodes")
-    parser.add_argument("--only", default="", help="a regular expression for the names of steps")
+    parser = build_parser(__doc__)
     parser.add_argument("--replicas", type=int, default=3)
-    arguments = parser.parse_args()
-    use_or_exit()
-    check_routes()
-    define_clusters()
-    failures = 0
-    with ExitStack() as stack:
-        own, tenant = (Kube(stack.enter_context(own_namespace())) for _ in range(2))
-        life = Life(own, arguments.image)
-        started = Run(life, tenant, Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        stack.enter_context(started.operator)
-        print(f"namespace {own.namespace}; the operator logs to {started.operator.log_file}", flush=True)
+    arguments, listen = parser.parse_args(), f"127.0.0.1:{free_port()}"
+    with operated_namespaces(arguments.image, "--listen", listen) as (life, tenant, operator):
         life.install(arguments.replicas)
-        for name, step in started.steps().items():
-            if re.search(arguments.only, name):
-                began_s, verdict = time.monotonic(), "ok"
-                try:
-                    step()
-                except (Failed, AssertionError) as error:
-                    failures, verdict = failures + 1, f"FAILED: {error!r}"
-                print(f"{name}: {time.monotonic() - began_s:.0f} s, {verdict}", flush=True)
-    return 1 if failures else 0
+        return run_steps(Run(life, tenant, operator, listen).steps(), arguments.only, life.kube)
 
 
 if __name__ == "__main__":
