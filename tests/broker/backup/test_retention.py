@@ -92,6 +92,14 @@ def test_the_last_backup_that_is_known_to_restore_is_never_deleted(repository: R
     assert indexes(repository) == [6]
 
 
+def test_a_verified_backup_whose_chunk_was_cut_off_does_not_let_older_ones_go(repository: Repository) -> None:
+    add(repository, 1, b"one")
+    [(name, _)] = add(repository, 2, b"two").chunks()
+    repository.store.put(repository.chunk_key(UID, name), b"tw")
+    prune(repository, 1)
+    assert indexes(repository) == [1, 2]
+
+
 def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
     repository: Repository, tmp_path: Path
 ) -> None:

@@ -9,11 +9,14 @@ from pathlib import Path
 import pytest
 
 from sybline.backup import s3
+from sybline.backup.manifest import Manifest
+from sybline.backup.repository import Repository
 from sybline.backup.s3 import S3Store
 from sybline.backup.store import BackupError
 from tests.support import s3_server
 from tests.support.certificates import Authority, write_material
 from tests.support.faulty_s3 import CUT, FLIP, ROLE_KEY_ID, ROLE_TOKEN, FaultyS3
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.slow
 
@@ -54,6 +57,14 @@ def test_a_cut_listing_and_a_garbled_upload_are_retried(server: FaultyS3) -> Non
     assert server.objects == {"orders/chunks/one": DATA}
 
 
+def test_a_manifest_whose_download_is_always_cut_hides_no_other(server: FaultyS3) -> None:
+    repository = Repository(connect(server))
+    for index in (1, 2):
+        repository.save(Manifest(0, "orders", "a" * 16, 1, index, 1, 3, (), ()))
+    server.fault = lambda request: CUT if request.key.endswith("-1.json") else None
+    assert [(each.index, "cannot read" in each.problem) for each in repository.backups()] == [(1, True), (2, False)]
+
+
 def test_a_locked_bucket_takes_the_same_object_twice_but_no_other(server: FaultyS3) -> None:
     store, server.is_locked = connect(server), True
     for _ in range(2):
@@ -72,9 +83,11 @@ def test_variables_are_read_as_people_save_them(server: FaultyS3, saved: str) ->
     assert ("/eu-west-1/" in headers["authorization"], headers["x-amz-security-token"]) == (True, "the-token")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 def test_a_credentials_file_from_windows_is_read(server: FaultyS3, tmp_path: Path, encoding: str) -> None:
-    text = '[default]\r\naws_access_key_id = "the-id"  # of Ann\r\naws_secret_access_key = the-secret ; new\r\n'
+    text = (
+        '# Zoë\r\n[default]\r\naws_access_key_id = "the-id"  # of Ann\r\naws_secret_access_key = the-secret ; new\r\n'
+    )
     (tmp_path / "credentials").write_bytes(text.encode(encoding))
     connect(server, *KEYS, AWS_SHARED_CREDENTIALS_FILE=str(tmp_path / "credentials")).put("one", b"")
     assert "Credential=the-id/" in server.requests[0].headers["authorization"]
@@ -86,7 +99,10 @@ def test_no_error_prints_a_credential(server: FaultyS3) -> None:
         connect(server, AWS_SESSION_TOKEN="hush-hush").list_objects("backups")
     with pytest.raises(BackupError, match="AWS_SESSION_TOKEN contains a line break") as malformed:
         connect(server, AWS_SESSION_TOKEN="hush\nhush")
-    for error in (rejected.value, malformed.value):
+    os.environ.update(AWS_ENDPOINT_URL=f"http://ann:hush-hush@127.0.0.1:{free_port()}", AWS_MAX_ATTEMPTS="1")
+    with pytest.raises(BackupError, match="Could not connect") as unreachable:
+        S3Store("s3://backups/orders", None).list_objects("backups")
+    for error in (rejected.value, malformed.value, unreachable.value):
         assert not any(secret in str(error) for secret in ("hush", s3_server.KEY_ID))
 
 

@@ -36,7 +36,7 @@ def clean_variables(environment: MutableMapping[str, str]) -> None:
     Raises:
         BackupError: a credential cannot be sent. The SDK's own error would quote it.
     """
-    for name in [name for name in environment if name.startswith("AWS_") or name.upper() in _PROXIES]:
+    for name in [name for name in environment if _is_for_sdk(name)]:
         value = trim(environment.pop(name))
         if quoted := _QUOTED.fullmatch(value):
             value = trim(quoted[2])
@@ -46,6 +46,10 @@ def clean_variables(environment: MutableMapping[str, str]) -> None:
             environment[name] = value
     if "AWS_REGION" in environment:  # Every other SDK reads this name, and EKS sets it.
         environment.setdefault("AWS_DEFAULT_REGION", environment["AWS_REGION"])
+
+
+def _is_for_sdk(name: str) -> bool:
+    return name.startswith("AWS_") or name.upper() in _PROXIES
 
 
 def check_credential(name: str, value: str) -> None:
@@ -60,27 +64,31 @@ def cleaned_files() -> Iterator[dict[str, str]]:
     with contextlib.ExitStack() as stack:
         copies = {}
         for variable, default in _FILES.items():
-            try:
+            # If the file is unreadable or there is no place for a copy, the SDK reads or reports the file itself.
+            with contextlib.suppress(OSError, RuntimeError):
                 raw = Path(os.environ.get(variable, default)).expanduser().read_bytes()
-                text = _SETTING.sub(r"\1\3\4", "\n".join(decode_text(raw).splitlines()).replace("\xa0", " "))
-            except (OSError, RuntimeError, UnicodeDecodeError):  # The SDK ignores or reports such a file.
-                continue
-            if text.encode() != raw.strip():
-                try:
-                    copy = stack.enter_context(tempfile.NamedTemporaryFile("w", encoding="utf-8"))
-                    copy.write(text)
+                if (cleaned := _clean_file(raw)) != raw.strip():
+                    copy = stack.enter_context(tempfile.NamedTemporaryFile())
+                    copy.write(cleaned)
                     copy.flush()
-                except OSError as error:
-                    raise BackupError(f"save the file in ${variable} or {default} as UTF-8, without quotes") from error
-                copies[variable] = copy.name
+                    copies[variable] = copy.name
         yield copies
 
 
+def _clean_file(raw: bytes) -> bytes:
+    try:
+        text = decode_text(raw)
+    except UnicodeDecodeError:  # a code page of Windows
+        text = raw.decode("latin-1")
+    lines = [line for line in text.replace("\xa0", " ").splitlines() if not line.lstrip().startswith(("#", ";"))]
+    return _SETTING.sub(r"\1\3\4", "\n".join(lines)).encode()  # The locale may not allow the letters of a comment.
+
+
 def hide_secrets(text: str, more: Iterable[str | None] = ()) -> str:
-    """Return a text without the credentials and proxy passwords of the environment, and without `more`."""
+    """Return a text without the environment's credentials and passwords of URLs, and without `more`."""
     secrets = [*more, *(os.environ.get(name) for name in _SECRETS)]
     for name, value in os.environ.items():
-        if name.upper() in _PROXIES and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):
+        if _is_for_sdk(name) and (found := re.fullmatch(r"(?:\w+://)?[^:]*:(.*)@.*", value)):
             secrets += [found[1], unquote(found[1])]
     for secret in sorted(filter(None, secrets), key=len, reverse=True):
         if len(secret) >= _SECRET_CHARACTERS_MIN:

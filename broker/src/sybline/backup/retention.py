@@ -1,14 +1,15 @@
 """Deletes expired backups and unused chunks. It deletes a backup only while one that is known to restore stays."""
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from sybline.backup.encryption import EncryptionKey
 from sybline.backup.history import by_cluster_uid
 from sybline.backup.locks import StoreLock
-from sybline.backup.manifest import Listed
+from sybline.backup.manifest import Listed, Manifest
 from sybline.backup.repository import Repository
-from sybline.backup.store import BackupError, WriteFailed
+from sybline.backup.store import BackupError, ObjectInfo, WriteFailed
 from sybline.backup.verify import NotVerifiable, Verifier
 from sybline.clock import SystemClock
 
@@ -76,9 +77,9 @@ class Pruning:
 
     def _find_verified(self, listed: Sequence[Listed]) -> Listed | None:
         readable = [(each, each.manifest) for each in listed if each.manifest]
-        stored = {name for name, info in self._repository.chunks(self._cluster_uid).items() if not info.is_archived}
+        stored = self._repository.chunks(self._cluster_uid)
         for each, manifest in readable:
-            if self.marks.health(manifest) == "verified" and stored.issuperset(name for name, _ in manifest.chunks()):
+            if self.marks.health(manifest) == "verified" and _is_listed_whole(manifest, stored):
                 return each
         verifier = Verifier(self._repository, self.marks, lambda *_: None, self._notify)
         for each, manifest in readable:
@@ -153,6 +154,15 @@ class Pruning:
                     break
         self.result.problems += failures[:1]
         return gone
+
+
+def _is_listed_whole(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> bool:
+    """Return whether no chunk was lost, cut off or archived since a backup was verified."""
+    overhead = EncryptionKey.overhead_bytes if manifest.key_id else 0
+    return all(
+        name in stored and stored[name].size == size + overhead and not stored[name].is_archived
+        for name, size in manifest.chunks()
+    )
 
 
 def _try_to_hold(lock: StoreLock) -> bool:

@@ -102,9 +102,12 @@ class S3Store(ObjectStore):
         except _ERRORS as error:
             if _code(error) == "NoSuchKey":
                 raise MissingObject(f"{self.location}/{key} is missing") from None
-            kind = UnreadableObject if isinstance(error, ClientError) else BackupError
+            has_responded = isinstance(error, (ClientError, *_CUT)) and not isinstance(
+                error, exceptions.ReadTimeoutError
+            )
+            kind = UnreadableObject if has_responded else BackupError
             raise kind(self._failed("read", key, error)) from None
-        raise BackupError(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
+        raise UnreadableObject(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
 
     def _read_on(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
         """Append the rest of an object to `parts`. Return False if the connection was cut after some progress."""
