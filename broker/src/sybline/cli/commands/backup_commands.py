@@ -23,7 +23,6 @@ from sybline.cli.output import CommandResult, format_bytes, format_result, forma
 from sybline.cli.profiles import ProfileError
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.cli.signals import Stopped, run_until_stopped
-from sybline.config import ConfigError
 from sybline.util.process import map_large_buffers
 from sybline.util.text import escape_controls
 
@@ -40,8 +39,6 @@ def run(arguments: Namespace) -> int:
         result = _COMMANDS[arguments.action](_open_repository(arguments), arguments)
     except (UsageError, ProfileError) as error:
         return _fail(arguments, str(error), WRONG_ARGUMENTS_STATUS)
-    except ConfigError as error:
-        return _fail(arguments, "; ".join(error.problems), WRONG_ARGUMENTS_STATUS)
     except BackupError as error:
         return _fail(arguments, str(error), 1)
     except Stopped as error:
@@ -220,8 +217,12 @@ def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: st
 
 def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.restore import Restoration
+    from sybline.config import ConfigError
 
-    restoration = Restoration(load_settings_or_raise(arguments), arguments.voters)
+    try:
+        restoration = Restoration(load_settings_or_raise(arguments), arguments.voters)
+    except ConfigError as error:
+        raise UsageError("; ".join(error.problems)) from error
     member = restoration.loaded.settings.member
     if arguments.skip_if_restored and (earlier := restoration.earlier_result()):
         return CommandResult(earlier, f"{member.data_dir} was restored before; nothing was changed")
