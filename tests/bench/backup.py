@@ -21,7 +21,7 @@ from tests.bench.report import mib
 from tests.support.admin_cli import ask
 from tests.support.backups import Running, Store, succeeded
 from tests.support.client import logged_in
-from tests.support.cluster import Cluster
+from tests.support.cluster import SYBLINE, Cluster
 from tests.support.s3_server import BUCKET, S3Server
 
 BACKLOG = "backup-backlog"
@@ -37,7 +37,7 @@ async def backup(own: OwnCluster) -> None:
     directory = own.directory / "backup"
     try:
         with S3Server(directory / "s3") as server:
-            store = Store(f"s3://{BUCKET}/bench", server.endpoint)
+            store = Store(f"s3://{BUCKET}/bench", server.endpoint, SYBLINE)
             await _back_up(own, store, backlog, more)
             with Cluster(directory / "restored", members=1) as restored:
                 _, verify_bytes = await _with_memory(await store.start("backup", "verify", flag="--from"))

@@ -16,7 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from sybline.v1 import accounts_pb2
 from tests.support import releases
+from tests.support.admin_cli import ask
 from tests.support.backups import Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster
@@ -106,7 +108,11 @@ async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
     old_cluster, restored = own_cluster(members=1), own_cluster(members=1)
     old_cluster[1].program = program
     await fill(old_cluster, BODIES[:2])
-    old, new = (Store(str(tmp_path / "store"), program=each) for each in (program, releases.THIS.program))
+    owned = accounts_pb2.ApplyUserRequest(
+        username="app", owner=accounts_pb2.Owner(name="a controller"), password="revoked later"
+    )
+    await ask(old_cluster[1].address, "Accounts.ApplyUser", owned)
+    old, new = (Store(str(tmp_path / "store"), program=each) for each in (program, None))
     good = await old.backup(old_cluster)
     with flip_acked_message(old_cluster, 1):
         await old.backup(old_cluster)
@@ -115,6 +121,8 @@ async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
     succeeded(await new.run("prune", "--keep", "1"))
     succeeded(await new.restore(restored[1], "--backup", good["id"]))
     assert await drain(restored) == BODIES[:2]
+    listed = await ask(restored[1].address, "Accounts.ListUsers", accounts_pb2.ListUsersRequest(prefix="app"))
+    assert "DENY" in listed.users[0].roles, "it awaits its owner"
     newest = await new.backup(old_cluster)
     succeeded(await old.verify(newest["id"]))
 

@@ -1,7 +1,10 @@
 """`sybline backup` and `sybline restore` as processes, for tests and benchmarks."""
 
-import asyncio
+import atexit
+import functools
 import os
+import subprocess
+import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,41 +12,65 @@ from typing import Any
 
 from tests.support import s3_server
 from tests.support.admin_cli import Ended
-from tests.support.cluster import ADMIN_PASSWORD, SYBLINE, Cluster, Member
+from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster, Member
+from tests.support.preloaded import Forked, Starter
+from tests.support.waiting import wait_for
 
 COMMAND_S = 600.0
+MODULES = ("sybline.cli.commands.backup_commands", *(f"sybline.backup.{each}" for each in ("take", "restore", "s3")))
+
+
+@functools.cache
+def _starter() -> Starter:
+    starter = Starter({"PATH": os.environ["PATH"], "GRPC_VERBOSITY": "ERROR"}, MODULES)
+    atexit.register(starter.close)
+    return starter
 
 
 class Running:
     """A command whose standard error is followed."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
-        self.process = process
-        self._err = ""
+    def __init__(self, program: Path | None, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+        """Start a program, or for None a fork of a process that has loaded this one."""
+        self._directory = tempfile.TemporaryDirectory()
+        self._out, self._err = (Path(self._directory.name, name) for name in ("out", "err"))
+        self.process: Forked | subprocess.Popen[bytes]
+        with self._out.open("wb") as out, self._err.open("wb") as err:
+            if program is None:
+                self.process = _starter().start(arguments, ROOT, environment, out.name, err.name)
+            else:
+                command = [program, *arguments]
+                self.process = subprocess.Popen(
+                    command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=err
+                )
 
     async def wait_for_line(self, text: str) -> str:
-        """Return the next line with this text."""
-        async with asyncio.timeout(COMMAND_S):
-            while line := (await self.process.stderr.readline()).decode():
-                self._err += line
-                if text in line:
-                    return line
-        raise AssertionError(f"it ended without printing {text!r}:\n{self._err}")
+        """Return the first line with this text."""
+
+        def find() -> str | None:
+            has_ended, err = self._has_ended(), self._err.read_text()
+            found = next((line for line in err.split("\n")[:-1] if text in line), None)
+            assert found or not has_ended, f"it ended without printing {text!r}:\n{err}"
+            return found
+
+        return await wait_for(find, what=f"a line with {text!r}", deadline_s=COMMAND_S)
 
     async def end(self) -> Ended:
         """Wait until it ends."""
         try:
-            async with asyncio.timeout(COMMAND_S):
-                out, err = await self.process.communicate()
+            await wait_for(self._has_ended, what="the end of the command", deadline_s=COMMAND_S)
+            return Ended(self.process.returncode, self._out.read_text(), self._err.read_text())
         finally:
             await self.kill()
-        return Ended(self.process.returncode, out.decode(), self._err + err.decode())
 
     async def kill(self) -> None:
         """SIGKILL."""
-        if self.process.returncode is None:
-            self.process.kill()
-            await self.process.wait()
+        self.process.kill()
+        await wait_for(self._has_ended, what="the end of the killed command")
+        self._directory.cleanup()
+
+    def _has_ended(self) -> bool:
+        return self.process.poll() is not None
 
 
 @dataclass(frozen=True)
@@ -52,27 +79,15 @@ class Store:
 
     location: str
     endpoint: str = ""
-    program: Path = SYBLINE
+    program: Path | None = None  # None saves the imports, which take most of a command's time.
 
     async def start(self, *arguments: str, flag: str, environment: Mapping[str, str] | None = None) -> Running:
         """Start a command on this store, with JSON output."""
         assert self.endpoint or not self.location.startswith("s3:"), "never Amazon's endpoint"
-        process = await asyncio.create_subprocess_exec(
-            str(self.program),
-            *arguments,
-            *(flag, self.location, "--output", "json"),
-            *(("--endpoint", self.endpoint) if self.endpoint else ()),
-            env={
-                "PATH": os.environ["PATH"],
-                "SYB_PASSWORD": ADMIN_PASSWORD,
-                **s3_server.ENVIRONMENT,
-                **(environment or {}),
-            },
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-        )
-        return Running(process)
+        words = [*arguments, flag, self.location, "--output", "json"]
+        words += ["--endpoint", self.endpoint] if self.endpoint else []
+        common = {"PATH": os.environ["PATH"], "SYB_PASSWORD": ADMIN_PASSWORD, **s3_server.ENVIRONMENT}
+        return Running(self.program, words, {**common, **(environment or {})})
 
     async def start_backup(self, cluster: Cluster, *more: str, **environment: str) -> Running:
         servers = [word for address in cluster.addresses for word in ("--server", address)]

@@ -105,7 +105,8 @@ class Member:
         self.log_file.flush()
         environment = {**_clean_environment(), **self.environment}
         if Member.starter is not None and Member.starter.can_start(self.program, environment):
-            self.process = Member.starter.start(self.directory, environment, self.log_file)
+            log = self.log_file.name
+            self.process = Member.starter.start(["serve"], self.directory, environment, log, log)
         else:
             self.process = subprocess.Popen(
                 [str(self.program), "serve"],

@@ -1,19 +1,21 @@
-"""Starts members by forks of a process that has loaded the program, because loading takes most of a start.
+"""Starts members and commands by forks of a process that has loaded the program, because loading takes most of a start.
 
 `Starter` belongs to the tests. Run as a module, this file is the loaded process: for each line on standard input it
 forks a member and prints its pid. Members become children of the tests, which wait for them as for any process.
 """
 
 import ctypes
+import gc
+import importlib
 import json
 import os
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
 PR_SET_CHILD_SUBREAPER: Final = 36
 POLL_S: Final = 0.01
@@ -54,11 +56,11 @@ class Forked:
 class Starter:
     """The loaded process."""
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        """`environment`: what all members have in common."""
+    def __init__(self, environment: Mapping[str, str], modules: Sequence[str] = ()) -> None:
+        """`environment`: what all forks have in common. `modules`: what to load instead of a member's program."""
         # Members lose their parent at once. Then they belong to the tests, not to the first process of the machine.
         ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, 1)
-        command = [sys.executable, "-m", "tests.support.preloaded"]
+        command = [sys.executable, "-m", "tests.support.preloaded", *modules]
         self._process = subprocess.Popen(
             command, cwd=ROOT, env=dict(environment), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
@@ -67,11 +69,13 @@ class Starter:
         """Return whether a fork does the same as this program in this environment."""
         return program == PROGRAM and "LD_PRELOAD" not in environment
 
-    def start(self, directory: Path, environment: Mapping[str, str], log: IO[bytes]) -> Forked:
-        """Start a member, as `sybline serve` does."""
+    def start(
+        self, arguments: Sequence[str], directory: Path, environment: Mapping[str, str], out: str, err: str
+    ) -> Forked:
+        """Start `sybline` with these arguments. It appends its output to two existing files."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        request = [str(directory), dict(environment), log.name]
+        request = [arguments, str(directory), dict(environment), out, err]
         self._process.stdin.write(json.dumps(request) + "\n")
         self._process.stdin.flush()
         return Forked(int(self._process.stdout.readline()))
@@ -81,14 +85,18 @@ class Starter:
         self._process.communicate(timeout=60)
 
 
-def _serve_requests() -> int:
+def _serve_requests(modules: Sequence[str]) -> int:
     """Fork a member for each request. In a member, return its exit status."""
     from sybline.cli.commands.serve import load_program
     from sybline.cli.main import main
 
-    load_program()
+    if not modules:
+        load_program()
+    for module in modules:
+        importlib.import_module(module)
+    gc.freeze()  # Otherwise each fork's collector would visit, and so copy, all that is loaded.
     for line in sys.stdin:
-        directory, environment, log = json.loads(line)
+        arguments, directory, environment, out, err = json.loads(line)
         reading, writing = os.pipe()
         middle = os.fork()  # it ends at once, so that the member gets a new parent
         if middle:
@@ -107,14 +115,13 @@ def _serve_requests() -> int:
         os.chdir(directory)
         os.environ.clear()
         os.environ.update(environment)
-        for stream, path, way in ((0, os.devnull, os.O_RDONLY), (1, log, os.O_WRONLY | os.O_APPEND)):
-            file = os.open(path, way)
+        for stream, path in enumerate((os.devnull, out, err)):
+            file = os.open(path, os.O_WRONLY | os.O_APPEND if stream else os.O_RDONLY)
             os.dup2(file, stream)
             os.close(file)
-        os.dup2(1, 2)
-        return main(["serve"])
+        return main(arguments)
     return 0
 
 
 if __name__ == "__main__":
-    sys.exit(_serve_requests())
+    sys.exit(_serve_requests(sys.argv[1:]))
