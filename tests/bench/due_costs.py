@@ -63,9 +63,9 @@ async def measure(messages: int, body_bytes: int, *, is_mixed: bool = False) -> 
         with _timed(seconds, "lease"):
             leased = filler.apply(Checkout(root, "q", 10_000, 1 << 30, LEASE_MS)).deliveries
         with _timed(seconds, "bodies"):
-            async for columns in reader.read_columns("q", *machine.dead_letters("q", leased), within_s=READ_S):
-                fill_response(columns, pb.ConsumeResponse(), int)
-                delivered += sum(columns.counts)
+            async for rows in reader.read("q", leased, within_s=READ_S):
+                fill_response(rows, pb.ConsumeResponse(), int)
+                delivered += rows.messages
         ranges = tuple(PositionRange(*each) for each in sorted((each.position, each.count) for each in leased))
         with _timed(seconds, "ack"):
             filler.apply(Ack(root, "q", ranges, True, is_final=True))

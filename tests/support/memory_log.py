@@ -121,6 +121,9 @@ class MemoryLog(MemoryMembership):
         """Return an entry."""
         return self._payloads[index]
 
+    def is_in_memory(self, index: int) -> bool:
+        return self.disk_answers.is_set()
+
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Return that everything is in memory."""
         await self.disk_answers.wait()

@@ -8,6 +8,7 @@
     │   │   ├── HashingOverloaded   too many passwords wait to be hashed
     │   │   ├── DiskFull            the leader's log has no room
     │   │   └── UnknownToLeader     the leader's version has to be upgraded first
+    │   ├── PublishBlocked    the cluster is new, or has a disk or memory alarm
     │   ├── NotProposed       the deadline passed, or the member drains, before proposing
     │   ├── MembersTooOld     some members do not know the command yet
     │   └── Unreachable       no member at this address proved its identity
@@ -78,6 +79,14 @@ class UnknownToLeader(Overloaded):
 
     def __init__(self, member: int) -> None:
         super().__init__(f"what the version of member {member} knows", retry_after_s=10.0)
+
+
+class PublishBlocked(NotApplied):
+    """The cluster accepts no publishes: it is new and awaits voters, or a member is short of a resource (Z-5)."""
+
+    def __init__(self, *, voters: int = 0, resource: str = "", member: int = 0) -> None:
+        super().__init__(f"{resource} is almost full on member {member}" if resource else f"{voters} voters are needed")
+        self.voters, self.resource, self.member = voters, resource, member
 
 
 class NotProposed(NotApplied):

@@ -10,7 +10,7 @@ import pytest
 from sybline import limits
 from sybline.addresses import format_amqp_url
 from sybline.api.streams import consume as consume_stream
-from sybline.delivery.columns import COLUMNS_BYTES, Columns
+from sybline.delivery.rows import RESPONSE_BYTES, Rows
 from sybline.service.wall_time import ToWall
 from sybline.v1 import messaging_pb2, messaging_pb2_grpc
 from sybline.v1 import streams_pb2 as pb
@@ -49,8 +49,8 @@ async def test_headers_that_grow_in_translation_do_not_make_a_response_too_large
 ) -> None:
     sizes, fill = [], consume_stream.fill_response
 
-    def measure(columns: Columns, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
-        fill(columns, response, to_wall)
+    def measure(rows: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
+        fill(rows, response, to_wall)
         sizes.append(response.ByteSize())
 
     monkeypatch.setattr(consume_stream, "fill_response", measure)
@@ -60,7 +60,7 @@ async def test_headers_that_grow_in_translation_do_not_make_a_response_too_large
     await settle(channel)
     async with connect(amqp.api) as broker, broker.consume("q", prefetch=4) as consumer:
         assert [(await consumer.receive(HANG_S)).headers["number"] for _ in range(4)] == list("0123")
-    assert 6 * 60_000 < max(sizes) <= COLUMNS_BYTES
+    assert 6 * 60_000 < max(sizes) <= RESPONSE_BYTES
 
 
 async def test_headers_of_the_python_client_become_properties_except_the_user_id(amqp: Amqp) -> None:

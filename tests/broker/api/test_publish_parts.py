@@ -79,7 +79,7 @@ async def test_a_resent_frame_has_the_same_outcome_however_it_is_cut(
         multiplexer, proposed = api.server.services.gate.multiplexer, []
         publish = multiplexer.publish
 
-        def lose_a_reply(command, on_outcome):
+        def lose_a_reply(command, on_outcome, *_deadline_s):
             proposed.append(command)
             is_lost = len(proposed) == parts_stored
             publish(command, lambda outcome: on_outcome(OutcomeUnknown("the leader died") if is_lost else outcome))

@@ -67,9 +67,7 @@ def one_by_one(index: int, bodies: list[bytes], *numbers: int) -> list[Delivery]
 
 def read(reader: BodyReader, deliveries: list[Delivery]) -> list[tuple[bytes, bytes]]:
     async def encode() -> list[bytes]:
-        return [
-            encode_collection(each, IDS) async for each in reader.read_columns("q", deliveries, {}, within_s=WAIT_S)
-        ]
+        return [encode_collection(each, IDS) async for each in reader.read("q", deliveries, within_s=WAIT_S)]
 
     answer = mq_pb2.MessageCollection.FromString(b"".join(asyncio.run(encode())))
     return [(message.id, message.data) for message in answer.messages]
@@ -195,10 +193,9 @@ def drain_delayed(stride: int) -> int:
     reader = BodyReader(entries.payload, entries.read_ahead, lambda: machine, cache_bytes_max=80_000)
 
     async def deliver(deliveries: Sequence[Delivery]) -> None:
-        async for columns in reader.read_columns("q", deliveries, {}, within_s=WAIT_S):
-            sets = list(columns.headers)
-            for number, body in zip(columns.header_numbers, columns.bodies, strict=True):
-                bodies[int(pb.Headers.FromString(sets[number]).texts["turn"])] = bytes(body)
+        async for each in reader.read("q", deliveries, within_s=WAIT_S):
+            for row in each.rows:
+                bodies[int(pb.Headers.FromString(row.headers).texts["turn"])] = bytes(row.bodies)
 
     for _ in range(25):
         replicas.tick(8)

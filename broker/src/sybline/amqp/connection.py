@@ -23,7 +23,6 @@ from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
-from sybline.service.backpressure import find_publish_blocker
 from sybline.state_machine.read import Credential
 
 log = structlog.get_logger(__name__)
@@ -238,7 +237,7 @@ class AmqpConnection:
         await self._hang_up()
 
     async def _close_after_loss(self) -> None:
-        if find_publish_blocker(self._context.parts.log) is not None:
+        if self._context.gate.publisher.find_blocker() is not None:
             # Its publishes may wait for a minute, and other consumers must not wait for its messages that long.
             for channel in self.channels.values():
                 if channel.task is None:

@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
@@ -15,9 +16,10 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S
+from sybline.delivery.bodies import DISK_S, MemoryClaim
 from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
+from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 
@@ -93,35 +95,31 @@ class ChannelConsumers:
 
     async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
         """Read and write messages, and return how many still existed."""
-        size = body_bytes_of(deliveries)
-        if size <= LARGE_BYTES:
-            writable = self._client.wire.writable
-            while not writable.is_set():  # The gets of other channels may have filled the socket.
+        bodies, queue, writable = self._context.bodies, owner.consumer.queue, self._client.wire.writable
+        while not writable.is_set():  # The gets of other channels may have filled the socket.
+            await writable.wait()
+        if (rows := bodies.read_now(queue, deliveries)) is not None:
+            return self._write(owner, deliveries, (rows,))
+        with ExitStack() as held:
+            # A busy worker reads nothing for a while. By user, all of an application's workers hold at most half of
+            # the memory. A lease is renewed while it waits, up to the ack timeout.
+            claim = MemoryClaim(self._client.login.user.encode(), math.inf, held.callback)
+            read = [each async for each in bodies.read(queue, deliveries, claim, within_s=DISK_S)]
+            sent = self._write(owner, deliveries, read)
+            del read
+            if body_bytes_of(deliveries) > LARGE_BYTES:
                 await writable.wait()
-            return await self._write(owner, deliveries)
-        reservation = await self._sender.reserve(size)
-        try:
-            sent = await self._write(owner, deliveries)
-            await self._client.wire.writable.wait()
-        finally:
-            reservation.release()
         return sent
 
-    async def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
-        client, queue = self._client, owner.consumer.queue
-        split, facts = client.machine().dead_letters(queue, deliveries)
-        bodies = self._context.bodies
-        if not facts and (cached := bodies.cached_columns(queue, split)) is not None:
-            read = [cached]
-        else:
-            read = [each async for each in bodies.read_columns(queue, split, facts, within_s=DISK_S)]
+    def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
+        client = self._client
         if owner.is_cancelled or self.is_stopped or not client.wire.is_open:
             owner.requeue_unsent(deliveries)
             return 0
         sent = 0
-        for columns in read:
-            client.wire.write(encode_messages(client, self._channel, self.tags, owner, columns))
-            sent += sum(columns.counts)
+        for rows in read:
+            client.wire.write(encode_messages(client, self._channel, self.tags, owner, rows))
+            sent += rows.messages
         owner.consumer.sent(0, sum([each.count for each in deliveries]) - sent)
         if owner.no_ack:
             owner.settle()

@@ -12,7 +12,7 @@ from sybline.amqp_codec.fields import FieldTable, Timestamp, decode_table, encod
 from sybline.amqp_codec.frames import append_deliveries
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.delivery.columns import Columns, is_amqp_set
+from sybline.delivery.rows import Rows, is_amqp_set
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall, wall_time
@@ -26,25 +26,24 @@ _DELAY_NAME: Final = encode_name(DELAY)
 _COUNT_MAX: Final = (1 << 32) - 1
 
 
-def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, columns: Columns) -> bytes:
+def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, read: Rows) -> bytes:
     """Give each message a delivery tag, and return the frames. A poller's message is a basic.get-ok."""
     head, tail = _DELIVER + owner.encoded_tag, b""
     if owner.consumer.is_poller:
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.queue) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
-    sets, frame_bytes_max = list(map(_delivered_properties, columns.headers)), client.wire.frame_bytes_max
-    rows = zip(columns.positions, columns.counts, columns.bodies, columns.deliveries, strict=True)
-    for row, (first, count, bodies, delivery) in enumerate(rows):
-        label, earlier = columns.labels[row], delivery.acquired_count - 1
-        route, properties = (label.exchange, label.routing_key), sets[columns.header_numbers[row]]
-        facts = columns.facts.get(delivery.position)
+    sets, frame_bytes_max = list(map(_delivered_properties, read.headers)), client.wire.frame_bytes_max
+    for row in read.rows:
+        first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
+        route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
+        facts = read.facts.get(row.delivery.position)
         if facts is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
             properties = _amend(properties, label.priority, counted, facts, route, wall_time(client.context.parts))
         rest = (b"\1" if earlier else b"\0") + _encode_route((facts is not None and facts.route) or route) + tail
         numbers = range(tags.last + 1, tags.last + 1 + count)
         tags.last += count
-        append_deliveries(chunks, channel, (head, numbers, rest), properties, bodies, frame_bytes_max)
+        append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
         if owner.no_ack:
             owner.note("ack", first, count)
         else:

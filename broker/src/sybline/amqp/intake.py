@@ -16,7 +16,7 @@ from sybline.amqp_codec import methods
 from sybline.delivery.consumer import RETRY_S
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.errors import Overloaded
-from sybline.service.backpressure import find_publish_blocker
+from sybline.service.error_mapping import describe
 
 ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.
 _READ_BYTES: Final = 256 * limits.KIB + limits.AMQP_FRAME_BYTES_MAX  # The most that one read of a socket adds.
@@ -28,7 +28,7 @@ class AmqpIntake:
     def __init__(self, client: Client) -> None:
         parts = client.context.parts
         self._client = client
-        self._log = parts.log
+        self._publisher = client.context.gate.publisher
         self._now_s = parts.clock.monotonic_s
         self._receiving = parts.in_flight.receiving
         self._share_bytes = parts.request_bytes_max
@@ -91,7 +91,7 @@ class AmqpIntake:
     def _take(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False
         self._share_since_s = self._progress_s = self._now_s()
-        if self.incomplete_bytes and find_publish_blocker(self._log) is not None:
+        if self.incomplete_bytes and self._publisher.find_blocker() is not None:
             self.release()
 
     async def _reserve(self) -> None:
@@ -107,9 +107,9 @@ class AmqpIntake:
     async def wait_while_blocked(self) -> bool:
         """Wait until the cluster accepts publishes (Z-5) or the connection closes. Return whether it had to wait."""
         has_waited = False
-        while (blocker := find_publish_blocker(self._log)) is not None:
+        while (blocker := self._publisher.find_blocker()) is not None:
             has_waited = True
-            self._set_blocked(methods.ConnectionBlocked(blocker.text))
+            self._set_blocked(methods.ConnectionBlocked(describe(blocker, 0.0).text))
             await asyncio.sleep(RETRY_S)  # Alarms have no notification.
         self._set_blocked(methods.ConnectionUnblocked())
         return has_waited

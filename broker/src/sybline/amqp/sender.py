@@ -2,14 +2,10 @@
 
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
 from sybline.amqp.errors import FAILURES
-from sybline.delivery.bodies import DISK_S
-from sybline.delivery.in_flight import Reservation
-from sybline.errors import Overloaded
 from sybline.util.tasks import Wakeup
 
 SendSlice = Callable[[AmqpConsumer], Awaitable[None]]
@@ -45,11 +41,3 @@ class Sender:
                     await send_slice(owner)
         except FAILURES as failure:
             self._client.fail(failure)
-
-    async def reserve(self, size: int) -> Reservation:
-        """Wait for the memory to send a large message (Z-7). Its lease is renewed meanwhile, up to the ack timeout."""
-        # A busy worker reads nothing for a while. By user, all of an application's workers hold at most half.
-        sending, user = self._client.context.parts.in_flight.sending, self._client.login.user.encode()
-        while True:
-            with suppress(Overloaded):
-                return await sending.reserve(user, size, within_s=DISK_S)

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
-from sybline.delivery.columns import Columns
+from sybline.delivery.rows import Rows
 from sybline.service.errors import CallError, Word
 from sybline.service.validation import check_batch_keys, check_message, invalid
 from sybline.state_machine.commands import EnqueueRun, PositionRange
@@ -183,15 +183,16 @@ def content_digest(content: Content) -> bytes:
 
 
 # --- responses ---
-def encode_collection(columns: Columns, ids: MessageIds) -> bytes:
+def encode_collection(rows: Rows, ids: MessageIds) -> bytes:
     """Return the messages as an encoded MessageCollection."""
     chunks: list[bytes | memoryview] = []
-    for first, count, size, bodies in zip(
-        columns.positions, columns.counts, columns.sizes, columns.bodies, strict=True
-    ):
-        head, middle = encode_message_heads(ids.tag, size)
-        offset = 0
-        for id_ in range(first, first + count):
+    size, head, middle = -1, b"", b""
+    for row in rows.rows:
+        if row.size != size:
+            size = row.size
+            head, middle = encode_message_heads(ids.tag, size)
+        bodies, offset = row.bodies, 0
+        for id_ in range(row.position, row.position + row.count):
             chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])
             offset += size
     return b"".join(chunks)

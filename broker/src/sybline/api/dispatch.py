@@ -184,7 +184,7 @@ class Dispatcher:
             check_request_size(raw, self._request_bytes_max)
             if receiving is not None and len(raw) > LARGE_BYTES:
                 receiving.shrink(len(raw))
-                replicating = await in_flight.replicating.reserve(session, len(raw), within_s=call.wait_s())
+                replicating = await self._gate.publisher.memory.reserve(session, len(raw), within_s=call.wait_s())
         finally:
             if receiving is not None:
                 receiving.release()

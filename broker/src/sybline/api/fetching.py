@@ -6,61 +6,37 @@ before the response, the messages are requeued (L-2).
 """
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from functools import partial
-from typing import TypeAlias
 
 from msgspec import structs
 
 from sybline import limits
-from sybline.api.slow_readers import LargeResponses
-from sybline.delivery.batcher import Outcome
-from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
-from sybline.delivery.multiplexer import unwrap
+from sybline.delivery.bodies import MemoryClaim
+from sybline.delivery.fetch import Fetch
+from sybline.delivery.in_flight import LARGE_BYTES, ByteSemaphore, body_bytes_of
 from sybline.delivery.polls import PollReports, poll_note
-from sybline.errors import NotApplied, SyblineError
+from sybline.delivery.rows import Rows
+from sybline.errors import DeadlinePassed, NotApplied, Overloaded, SyblineError
 from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Checkout, Nack, PositionRange
-from sybline.state_machine.replies import CheckedOut, Delivery, Rejected
+from sybline.state_machine.commands import Caller, Checkout, Nack
+from sybline.state_machine.replies import Delivery, Rejected
 
-# Returns the encoded response with the messages that a call has leased from a queue.
-Encode: TypeAlias = Callable[[Call, str, Sequence[Delivery]], Awaitable[bytes]]
 _NOTHING = b""  # A response without messages, encoded.
 _POLL_REPORT_S = 5.0  # A long poll is reported this often, before the leader forgets it (N-6).
 _WITHHELD_S = 0.25  # The retry interval while the ready messages are withheld from this consumer.
 
 
-class _LongPoll:
-    """A fetch that waits for messages. It is a `Taker` that asks once."""
-
-    def __init__(self, command: Checkout, wake: asyncio.Event) -> None:
-        self._command = command
-        self._wake = wake
-        self.outcome: asyncio.Future[Outcome] | None = None  # None until it has asked.
-
-    def ask(self, share: int, available: int) -> Checkout:
-        self.outcome = asyncio.get_running_loop().create_future()
-        return self._command
-
-    def wants_more(self) -> bool:
-        return False
-
-    def on_lease(self, amount: int, outcome: Outcome) -> None:
-        if self.outcome is not None:
-            self.outcome.set_result(outcome)
-        self._wake.set()
-
-
 class Fetcher:
     """Serves the consumers that poll with one method."""
 
-    def __init__(self, services: MemberServices, encode: Encode, *, lease_bytes: int) -> None:
-        """A response has at most `lease_bytes` of bodies, unless it holds a single message."""
+    def __init__(self, services: MemberServices, encode: Callable[[Rows], bytes], *, lease_bytes: int) -> None:
+        """A response joins the results of `encode`. It has at most `lease_bytes` of bodies, or a single message."""
         parts, gate = services.parts, services.gate
         self._log = parts.log
         self._machine = parts.machine
@@ -69,11 +45,13 @@ class Fetcher:
         self._gate = gate
         self._multiplexer = gate.multiplexer
         self._reports = PollReports(parts.clock)
+        self._bodies = services.bodies
         self._encode = encode
         self._lease_bytes = lease_bytes
         self._long_calls = services.long_calls
         self._directory = services.directory
-        self._large_responses = LargeResponses(parts.in_flight.sending)
+        # It counts responses, not bytes.
+        self._unread = ByteSemaphore("large responses", sys.maxsize, per_session=limits.LARGE_ANSWERS_PER_SESSION_MAX)
 
     async def fetch(self, call: Call, queue: str, amount: int) -> bytes:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
@@ -129,63 +107,69 @@ class Fetcher:
         self, call: Call, queue: str, amount: int, wake: asyncio.Event, within_s: float
     ) -> bytes:
         """Wait until the scheduler has leased messages or `wake` is set, and return any that were leased."""
-        poll = _LongPoll(Checkout(call.caller, queue, amount, self._lease_bytes, self._lease_ms()), wake)
-        self._multiplexer.scheduler.offer(queue, poll)
+        fetch = Fetch(self._multiplexer, Checkout(call.caller, queue, amount, self._lease_bytes, self._lease_ms()))
         try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(within_s):
-                    await wake.wait()
+            await fetch.wait(wake, within_s)
         except asyncio.CancelledError:
-            if poll.outcome is not None:
-                poll.outcome.add_done_callback(partial(self._requeue, call.caller, queue))
+            if self._can_requeue():
+                fetch.abandon()
             raise
-        finally:
-            self._multiplexer.scheduler.withdraw(queue, poll)
-        if poll.outcome is not None:
+        if fetch.has_asked:
             with suppress(NotApplied):  # The messages are then leased once they are ready.
-                return await self._deliver_lease(call, queue, poll.outcome, is_repeated=False)
+                return await self._deliver(call, queue, fetch, is_repeated=False)
         return _NOTHING
 
-    async def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> bytes:
+    def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> Awaitable[bytes]:
         """Lease the ready messages, and return the encoded response."""
-        caller = call.caller
         # Before that state version, every fetch is treated as a retry.
-        knows_repeated = self._machine().version >= Checkout.fields_since["repeated"]
-        command = Checkout(caller, queue, amount, self._lease_bytes, self._lease_ms(), is_repeated and knows_repeated)
-        leasing: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._multiplexer.submit(command, leasing.set_result, call.remaining_s())
-        return await self._deliver_lease(call, queue, leasing, is_repeated=is_repeated)
+        repeats = is_repeated and self._machine().version >= Checkout.fields_since["repeated"]
+        command = Checkout(call.caller, queue, amount, self._lease_bytes, self._lease_ms(), repeats)
+        fetch = Fetch(self._multiplexer, command)
+        fetch.submit(call.remaining_s())
+        return self._deliver(call, queue, fetch, is_repeated=is_repeated)
 
-    async def _deliver_lease(
-        self, call: Call, queue: str, leasing: "asyncio.Future[Outcome]", *, is_repeated: bool
-    ) -> bytes:
+    def _can_requeue(self) -> bool:
+        """Return whether undelivered messages can be requeued. If not, the session's next fetch returns them."""
+        return self._machine().version >= Nack.fields_since["undelivered"]
+
+    async def _deliver(self, call: Call, queue: str, fetch: Fetch, *, is_repeated: bool) -> bytes:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""
+        # After a retry, the client may already be processing some of these messages.
+        requeues = not is_repeated and self._can_requeue()
         try:
-            reply = unwrap(await asyncio.shield(leasing))
-            if isinstance(reply, Rejected):
-                raise rejection_error(reply)
-            assert isinstance(reply, CheckedOut)
-            response, left_out = await self._encode_response(call, queue, reply.deliveries)
+            deliveries = await fetch.result()
+            if isinstance(deliveries, Rejected):
+                raise rejection_error(deliveries)
+            rows = self._bodies.read_now(queue, deliveries)
+            response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
+            if len(response) > limits.MESSAGE_BYTES_MAX:
+                response, left_out = await self._shorten(call, queue, deliveries, response)
+                fetch.requeue(left_out if requeues else ())
         except (asyncio.CancelledError, SyblineError):
-            if not is_repeated:  # After a retry, the client may already be processing some of these messages.
-                leasing.add_done_callback(partial(self._requeue, call.caller, queue))
+            if requeues:
+                fetch.abandon()
             raise
-        if not is_repeated:
-            self._requeue_deliveries(call.caller, queue, left_out)
-        if not is_repeated and isinstance(call.context, HttpContext):
-            call.context.on_undelivered.append(partial(self._requeue, call.caller, queue, leasing))
+        if requeues and isinstance(call.context, HttpContext):
+            call.context.on_undelivered.append(fetch.abandon)
         return response
 
-    async def _encode_response(
-        self, call: Call, queue: str, deliveries: Sequence[Delivery]
+    async def _reserve_and_read(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:
+        """A session may leave only a few large responses unread (Z-7). Its next fetch waits."""
+        if body_bytes_of(deliveries) > LARGE_BYTES:
+            try:
+                call.on_done((await self._unread.reserve(call.caller.consumer, 1, within_s=call.remaining_s())).release)
+            except Overloaded as error:
+                raise DeadlinePassed("the session does not take its earlier answers") from error
+        return await self._read(call, queue, deliveries, MemoryClaim(call.caller.consumer, call.wait_s(), call.on_done))
+
+    async def _read(self, call: Call, queue: str, deliveries: Sequence[Delivery], claim: MemoryClaim | None) -> bytes:
+        read = self._bodies.read(queue, deliveries, claim, within_s=call.remaining_s())
+        return b"".join([self._encode(rows) async for rows in read])
+
+    async def _shorten(
+        self, call: Call, queue: str, deliveries: Sequence[Delivery], response: bytes
     ) -> tuple[bytes, list[Delivery]]:
-        """Return the response, and the messages that did not fit. A lease bounds only bodies, and not AMQP headers."""
-        size = body_bytes_of(deliveries)
-        if size > LARGE_BYTES:
-            await self._large_responses.admit(call, size)
-        response = await self._encode(call, queue, deliveries)
-        if len(response) <= limits.MESSAGE_BYTES_MAX:
-            return response, []
+        """Return a response that fits, and the messages left out. A lease bounds only bodies, and not AMQP headers."""
         singles = [
             structs.replace(each, position=each.position + number, count=1)
             for each in deliveries
@@ -194,23 +178,8 @@ class Fetcher:
         kept = len(singles)
         while len(response) > limits.MESSAGE_BYTES_MAX and kept > 1:
             kept //= 2
-            response = await self._encode(call, queue, singles[:kept])
+            response = await self._read(call, queue, singles[:kept], None)
         return response, singles[kept:]
-
-    def _requeue(self, caller: Caller, queue: str, leasing: "asyncio.Future[Outcome]") -> None:
-        """Requeue the messages of an undelivered response."""
-        if isinstance(reply := leasing.result(), CheckedOut):
-            self._requeue_deliveries(caller, queue, reply.deliveries)
-
-    def _requeue_deliveries(self, caller: Caller, queue: str, deliveries: Sequence[Delivery]) -> None:
-        """Requeue messages that the client does not get. If that fails, their leases expire."""
-        if not deliveries:
-            return
-        if self._machine().version < Nack.fields_since["undelivered"]:
-            return  # The session's next fetch returns the messages.
-        ranges = sorted((each.position, each.count) for each in deliveries)
-        command = Nack(caller, queue, tuple(PositionRange(*each) for each in ranges), undelivered=True)
-        self._multiplexer.submit(command, lambda _outcome: None)
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
         """Record the poll locally, and return the note for the leader, which is empty if no report is due."""

@@ -1,4 +1,4 @@
-"""Reads the bodies of leased messages from the log.
+"""Reads leased messages from the log, for every adapter, once there is memory to send them (Z-7).
 
 Decoded entries are kept in an LRU cache with a byte limit, so a batch is decoded once even if many fetches read it.
 Scattered delays need a few messages of every entry at a time. If those entries do not fit, the cache keeps excerpts.
@@ -8,12 +8,13 @@ import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
-from sybline.delivery.columns import Columns, Row
 from sybline.delivery.consumer import LEASE_MS
+from sybline.delivery.in_flight import LARGE_BYTES, InFlight, body_bytes_of
+from sybline.delivery.rows import Row, Rows
 from sybline.errors import DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
@@ -21,13 +22,12 @@ from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.util.binary import NUMBERS
 
-DISK_S: Final = LEASE_MS / 1000  # The timeout for reading the bodies of a lease; then they are requeued.
+DISK_S: Final = LEASE_MS / 1000  # A consumer's timeout for reading the bodies of a lease; then they are requeued.
 _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
@@ -41,6 +41,14 @@ _MISSED_MAX: Final = 4_096  # How many misses are remembered, at about 200 bytes
 _CacheKey: TypeAlias = int | tuple[str, int]  # The index of a whole entry, or the queue and the index of an excerpt.
 # Consecutive messages of a delivery whose bodies are consecutive too: the first id, their count, the first position.
 _Part: TypeAlias = tuple[Delivery, int, int, int]
+
+
+class MemoryClaim(NamedTuple):
+    """How a large lease gets its memory."""
+
+    holder: bytes  # A session or a user, who gets at most half of all.
+    within_s: float
+    on_sent: Callable[[Callable[[], None]], object]  # Registers what to call once the client has the messages.
 
 
 class EntryBodies:
@@ -88,21 +96,17 @@ class EntryBodies:
         self._count = number
         self.cost_bytes += len(self._sizes) * _RUN_OVERHEAD_BYTES + len(numbers or ()) * self._sizes.itemsize
 
-    def only_row(self, id_: int, number: int, count: int, size_bytes: int) -> Row | None:
-        """Return messages as one row if that is easy to see, as it is for most deliveries. Otherwise use `find`."""
-        firsts = self._firsts
-        run = bisect_right(firsts, number)
-        if number + count > (firsts[run] if run < len(firsts) else self._count):
-            return None
-        run -= 1
-        size = self._sizes[run]
-        is_present = size and (size == size_bytes or has_own_sizes(size_bytes))
-        if not is_present or (headers := self.headers.only(number, count)) is None:
-            return None
-        label = self.labels.only or self.labels.of(number, size)
-        assert label is not None
-        offset = self._offsets[run] + (number - firsts[run]) * size
-        return id_, count, memoryview(self.bodies)[offset : offset + count * size], headers, label
+    def rows(self, part: _Part) -> Iterator[Row]:
+        """Yield the messages of a part that are still in the entry."""
+        delivery, first_id, messages, position = part
+        number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
+        for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
+            id_, label = first_id + first - number, self.labels.only or self.labels.of(first, size)
+            assert label is not None
+            for here, headers in self.headers.of(first, count):
+                end = offset + here * size
+                yield Row(id_, here, size, bodies[offset:end], headers, label, delivery, self.published_ms)
+                id_, offset = id_ + here, end
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
         """Yield number, count, offset and size of the messages whose bodies are still in the entry."""
@@ -129,12 +133,16 @@ class BodyReader:
         read_ahead: Callable[[Sequence[int]], Awaitable[int]],
         machine: Callable[[], StateMachine],
         *,
+        is_in_memory: Callable[[int], bool] = lambda _index: False,
+        in_flight: InFlight | None = None,
         cache_bytes_max: int = limits.BODY_CACHE_BYTES_MAX,
     ) -> None:
-        """`payload` and `read_ahead` are those of `ReplicatedLog`."""
+        """`payload`, `read_ahead` and `is_in_memory` are those of `ReplicatedLog`."""
         self._machine = machine
         self._payload = payload
         self._read_ahead = read_ahead
+        self._is_in_memory = is_in_memory
+        self._memory = (in_flight or InFlight()).sending
         self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
         self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
         self._decoded_runs = 0  # Since the event loop was last given a turn for it.
@@ -145,42 +153,39 @@ class BodyReader:
     def cache_bytes(self) -> int:
         return self._cache_bytes
 
-    async def read_columns(
-        self, queue: str, deliveries: Sequence[Delivery], facts: Mapping[int, DeadLetterInfo], *, within_s: float
-    ) -> AsyncIterator[Columns]:
-        """Yield deliveries with their bodies, headers and labels, split at COLUMNS_BYTES. Skip removed messages.
-
-        `facts` has the dead-letter metadata by delivery position.
+    async def read(
+        self, queue: str, deliveries: Sequence[Delivery], claim: MemoryClaim | None = None, *, within_s: float
+    ) -> AsyncIterator[Rows]:
+        """Yield the messages that still exist, split at RESPONSE_BYTES. Without `claim`, the caller bounds the memory.
 
         Raises:
+            Overloaded: the memory was not free in time. The bodies stay in the log while it waits.
             DeadlinePassed: the disk took longer than `within_s`, not counting time spent in the caller.
         """
-        columns = Columns(queue, facts)
+        if claim is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
+            claim.on_sent((await self._memory.reserve(claim.holder, size, within_s=claim.within_s)).release)
+        deliveries, facts = self._machine().dead_letters(queue, deliveries)
+        rows = Rows(queue, facts)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
-            only = entry.only_row(part[1], part[3] % _PER_ENTRY, part[2], part[0].size_bytes)
-            for row in self._rows(part, entry) if only is None else (only,):
-                if columns.bytes and not columns.has_room_for(len(row[2]), row[3]):
-                    yield columns
-                    columns = Columns(queue, facts)
-                columns.add(part[0], entry.published_ms, row)
-        yield columns
+            for row in entry.rows(part):
+                while not rows.add(row):
+                    yield rows
+                    rows = Rows(queue, facts)
+        yield rows
 
-    def cached_columns(self, queue: str, deliveries: Sequence[Delivery]) -> Columns | None:
-        """Like `read_columns` without dead letters, if each delivery is one row of a cached entry and all fit.
-
-        Most leases of a fleet are, and two asynchronous generators would cost more than the rest of their work.
-        """
-        columns = Columns(queue, {})
-        for each in deliveries:
-            index, number = divmod(each.position, _PER_ENTRY)
-            entry = self._cache.get(index)
-            if entry is None or (row := entry.only_row(each.position, number, each.count, each.size_bytes)) is None:
+    def read_now(self, queue: str, deliveries: Sequence[Delivery]) -> Rows | None:
+        """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
+        if body_bytes_of(deliveries) > LARGE_BYTES:
+            return None
+        deliveries, facts = self._machine().dead_letters(queue, deliveries)
+        rows = Rows(queue, facts)
+        for part in self._locate(queue, deliveries):
+            entry = self._cached(queue, part)
+            if entry is None and self._decoded_runs <= _RUNS_PER_TURN and self._is_in_memory(part[3] // _PER_ENTRY):
+                entry = self._load(queue, part)
+            if entry is None or not all(map(rows.add, entry.rows(part))):
                 return None
-            if columns.bytes and not columns.has_room_for(len(row[2]), row[3]):
-                return None
-            self._cache.move_to_end(index)
-            columns.add(each, entry.published_ms, row)
-        return columns
+        return rows
 
     def _locate(self, queue: str, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Find the bodies of deliveries. An id is the position of its body, except that of a copy (D-10)."""
@@ -193,19 +198,6 @@ class BodyReader:
                 if (position := self._machine().body_position(queue, copy)) is not None:
                     parts.append((each, copy, 1, position))
         return parts
-
-    def _rows(self, part: _Part, entry: EntryBodies) -> Iterator[Row]:
-        """Yield the messages that are still in the entry."""
-        delivery, first_id, messages, position = part
-        number = position % _PER_ENTRY
-        bodies, only_label = memoryview(entry.bodies), entry.labels.only
-        for first, count, offset, size in entry.find(number, messages, delivery.size_bytes):
-            id_, label = first_id + first - number, only_label or entry.labels.of(first, size)
-            assert label is not None
-            for here, headers in entry.headers.of(first, count):
-                yield id_, here, bodies[offset : offset + here * size], headers, label
-                id_ += here
-                offset += here * size
 
     async def _with_entries(
         self, parts: Sequence[_Part], within_s: float, queue: str = ""

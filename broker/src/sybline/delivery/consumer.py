@@ -15,6 +15,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.cutting import cut_messages
+from sybline.delivery.fetch import Fetch
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
@@ -167,13 +168,13 @@ class Consumer:
         """
         self._has_asked = True
         command = Checkout(self.holder, self.queue, 1, LEASE_BYTES, LEASE_MS, login=self.login.consumer)
-        reply = await self._multiplexer.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
-        if isinstance(reply, Rejected):
-            return reply
-        assert isinstance(reply, CheckedOut), reply
-        self.unacked += len(reply.deliveries)
-        self._has_session |= bool(reply.deliveries)
-        return reply.deliveries
+        fetch = Fetch(self._multiplexer, command)
+        fetch.submit(limits.CALL_DEADLINE_S_DEFAULT)
+        deliveries = await fetch.result()
+        if not isinstance(deliveries, Rejected):
+            self.unacked += len(deliveries)
+            self._has_session |= bool(deliveries)
+        return deliveries
 
     def take_lease(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.

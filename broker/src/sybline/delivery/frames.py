@@ -1,4 +1,4 @@
-"""Joins the rows of a publish into the runs of a log entry. A row is messages with the same key and size."""
+"""Builds the command of a publish from its rows. A row is consecutive messages that differ only in their bodies."""
 
 from array import array
 from collections.abc import Sequence
@@ -6,16 +6,85 @@ from itertools import chain, groupby, repeat
 from operator import attrgetter
 from typing import Final
 
-from sybline.state_machine.commands import NO_MARKS, EnqueueRun, Marks
+from sybline import limits
+from sybline.state_machine.commands import NO_MARKS, Caller, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
+from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.util.binary import NUMBERS, column_bytes
 
 ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.
 _key_number = attrgetter("key_number")
+_count = attrgetter("count")
 _size_bytes = attrgetter("size_bytes")
 
 
-def join_marked_rows(
+class EntryBudget:
+    """The work of applying one log entry, as runs are added to it."""
+
+    __slots__ = ("_costs", "_is_marked", "_machine", "_steps", "cost")
+
+    def __init__(self, machine: StateMachine, *, is_marked: bool) -> None:
+        self._machine, self._is_marked = machine, is_marked
+        self._costs: dict[tuple[str, str], int] = {}  # Of one run.
+        self._steps = 0
+        self.cost = 0.0
+
+    def spend(self, destination: tuple[str, str], runs: float) -> bool:
+        """Add runs for an exchange and a routing key, and return whether the entry is still within its limits."""
+        cost = self._costs.get(destination)
+        if cost is None:
+            exchange, key = destination
+            if exchange and self._steps > limits.FRAME_ROUTE_STEPS_MAX // 2:  # Bindings may be added meanwhile (R-7).
+                return False
+            self._steps += self._machine.route_steps(key, exchange)
+            cost = self._costs[destination] = self._machine.run_cost(key, exchange, is_marked=self._is_marked)
+        self.cost += cost * runs
+        return self.cost <= limits.PUBLISH_COST_MAX
+
+
+def build_frame(
+    caller: Caller,
+    keys: tuple[str, ...],
+    rows: Sequence[EnqueueRun],
+    bodies: memoryview,
+    *,
+    exchanges: tuple[str, ...] = (),
+    headers: Sequence[bytes] = (),
+    marks: Sequence[Marks] = (),
+    numbering: tuple[bytes, int, int] = (b"", 0, 0),
+) -> EnqueueFrame:
+    """Return the command for valid rows.
+
+    `headers` and `marks` have those of each row, or are empty. `numbering` is `producer`, `after` and `sequence`.
+    """
+    producer, after, sequence = numbering
+    runs, own_sizes = rows, b""
+    run_marks: tuple[Marks, ...] = ()
+    if len(rows) == 1 and bodies and not marks:  # A client that waits for each confirm, as most of a fleet do.
+        columns = shared_headers(headers[0]) if headers else NO_HEADERS
+    else:
+        columns = join_headers(zip(map(_count, rows), headers, strict=True)) if any(headers) else NO_HEADERS
+        if marks or not all(map(_size_bytes, rows)):
+            runs, own_sizes, run_marks = _join_marked_rows(rows, marks or [NO_MARKS] * len(rows))
+        else:
+            runs, own_sizes = join_rows(rows)
+    return EnqueueFrame(
+        caller,
+        keys,
+        tuple(runs),
+        bodies,
+        producer=producer,
+        sequence=sequence,
+        after=after,
+        headers=columns,
+        sizes=own_sizes,
+        exchanges=exchanges,
+        marks=run_marks,
+    )
+
+
+def _join_marked_rows(
     rows: Sequence[EnqueueRun], marks: Sequence[Marks]
 ) -> tuple[list[EnqueueRun], bytes, tuple[Marks, ...]]:
     """Like `join_rows`, and return the marks of each run, or none if the frame does not need state version 3.

@@ -29,6 +29,12 @@ class Reservation:
         self._session = session
         self._size = size
 
+    def __enter__(self) -> None:
+        """Hold the bytes until the end of the block."""
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
     def shrink(self, size: int) -> None:
         """Keep at most `size` bytes."""
         freed = self._size - size

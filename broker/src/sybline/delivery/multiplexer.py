@@ -74,7 +74,7 @@ class Multiplexer:
         return self._clock.monotonic_s() < self._busy_until_s
 
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
-        """Replicate a publish, after the earlier ones with the same deadline. `on_outcome` is never called inline."""
+        """Replicate a publish that `MemberPublisher` has admitted."""
         if self._waits_for_version(command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
@@ -108,7 +108,7 @@ class Multiplexer:
     def submit(
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
     ) -> None:
-        """Like `publish`, for a consumer's command. `weight` is the number of ranges that it affects without naming."""
+        """Replicate a consumer's command. `weight` is the number of ranges that it affects without naming them."""
         if self._waits_for_version(command, on_outcome, deadline_s):
             return
         if type(command) is Checkout:
@@ -129,14 +129,11 @@ class Multiplexer:
         forward(self._log.begin(command, deadline_s=deadline_s), on_outcome)
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        """Like `ReplicatedLog.propose`, for a call that waits. Only the commands of the message path are batched."""
-        reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        if isinstance(command, Enqueue):
-            self.publish(command, partial(resolve, reply), deadline_s)
-        elif isinstance(command, Checkout | Ack | Nack | Discard):
-            self.submit(command, partial(resolve, reply), deadline_s)
-        else:
+        """Like `ReplicatedLog.propose`, for a call that waits. Acks and nacks are batched."""
+        if not isinstance(command, Ack | Nack | Discard):
             return await self._log.propose(command, deadline_s=deadline_s)
+        reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self.submit(command, partial(resolve, reply), deadline_s)
         return unwrap(await reply)
 
     def _waits_for_version(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:

@@ -176,6 +176,9 @@ class ReplicatedLog(Protocol):
             KeyError: the entry is no longer stored.
         """
 
+    def is_in_memory(self, index: int) -> bool:
+        """Return whether `payload` needs no disk for an entry."""
+
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Read entries, so that `payload` need not wait for the disk. Return how many of them were read, at least one.
 

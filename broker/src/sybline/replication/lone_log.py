@@ -84,6 +84,10 @@ class LoneLog:
         """Return a command."""
         return self._payloads[index - 1]
 
+    def is_in_memory(self, index: int) -> bool:
+        """Return True, because there is no disk."""
+        return True
+
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Report all entries as read, because they are in memory."""
         return len(indexes)

@@ -270,6 +270,10 @@ class Member(ReplicatedLog):
             raise KeyError(index)
         return entry.payload
 
+    def is_in_memory(self, index: int) -> bool:
+        """Return whether `payload` needs no disk for an entry."""
+        return self._engine is not None and self._engine.journal.span(index) is None
+
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Have the first of these entries ready for `payload`, and return how many; see `ReplicatedLog`."""
         return await self._working().storage.read_ahead(indexes)

@@ -34,6 +34,8 @@ class Context(Protocol):
 
     def peer(self) -> str: ...
 
+    def add_done_callback(self, callback: Callable[[Any], None], /) -> None: ...
+
     async def read(self) -> bytes: ...
 
     async def write(self, message: bytes, /) -> None: ...
@@ -77,6 +79,10 @@ class Call:
     def wait_s(self) -> float:
         """Return how long the call may wait for a resource, so that the client still learns that nothing was done."""
         return self.remaining_s() * limits.SHARE_OF_DEADLINE
+
+    def on_done(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once the client has the response, or has gone."""
+        self.context.add_done_callback(lambda _: callback())
 
     def token(self) -> Token | None:
         """Return the token from the legacy header pair or from `authorization`, or None if there is none."""

@@ -17,6 +17,7 @@ from sybline.errors import (
     NotProposed,
     OutcomeUnknown,
     Overloaded,
+    PublishBlocked,
     SyblineError,
 )
 from sybline.membership.configuration import ChangeReason, ChangeRejected
@@ -25,6 +26,7 @@ from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
 _RETRY_AFTER_S: Final = 1.0  # The retry delay after a transient failure.
+_ALARM_RETRY_S: Final = 10.0
 _Mapper = Callable[[Rejected], CallError]
 
 
@@ -392,6 +394,14 @@ _UPGRADE_S: Final = 10.0  # The time that a member may need to return from an up
 _TIMER_S: Final = 0.01  # A timer may fire this much too early.
 
 
+def _publish_blocked(error: PublishBlocked) -> CallError:
+    if error.voters:
+        text = "nothing was done: this cluster is new, and takes messages once it has {} voting members"
+        return call_error(error.status, text, error.voters, reason="TOO_FEW_VOTERS", retry_after_s=_RETRY_AFTER_S)
+    reason, facts = f"{error.resource.upper()}_FULL", {"member": error.member}
+    return call_error("RESOURCE_EXHAUSTED", str(error), reason=reason, retry_after_s=_ALARM_RETRY_S, facts=facts)
+
+
 def describe(error: SyblineError, remaining_s: float) -> CallError:
     """Map an exception of replication or hashing to a CallError. `remaining_s` is the time left for the call."""
     if isinstance(error, NoLeader):
@@ -399,6 +409,8 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
     if isinstance(error, Behind):
         text = "this member is behind the leader, retry or ask another one"
         return call_error(error.status, text, reason="BEHIND", retry_after_s=_RETRY_AFTER_S)
+    if isinstance(error, PublishBlocked):
+        return _publish_blocked(error)
     if isinstance(error, DiskFull):
         return call_error(
             error.status,

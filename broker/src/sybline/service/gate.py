@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.publisher import MemberPublisher
 from sybline.service.audit import audit_change
 from sybline.service.call import Call, HttpContext
 from sybline.service.context import ApiContext
@@ -15,7 +16,7 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import call_error, no_session
 from sybline.service.password_callers import PasswordCallers
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import AnyCommand, Caller
+from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
 from sybline.state_machine.replies import AnyReply, Rejected
 
 
@@ -38,6 +39,7 @@ class Gate:
         self._log = parts.log
         self._machine = parts.machine
         self.multiplexer = Multiplexer(parts.log, parts.machine, parts.clock)
+        self.publisher = MemberPublisher(self.multiplexer, parts.log, parts.machine, parts.in_flight.replicating)
         self.consumers = Consumers(self.multiplexer, parts.log, parts.machine, parts.clock)
         self._stored = parts.stored_sessions
         self.passwords = PasswordCallers(parts)
@@ -58,7 +60,7 @@ class Gate:
             if isinstance(call.context, HttpContext) and call.context.password is not None:
                 return await self.passwords.find_caller(call, *call.context.password)
             raise no_session(self._cluster_id)
-        caller = await self._look_up(*token)
+        caller = self._machine().caller_of(*token) or await self._look_up(*token)
         if caller is None:
             await self.catch_up(call)
             caller = await self._look_up(*token)
@@ -113,6 +115,8 @@ class Gate:
             NotApplied: the command never entered the log.
             OutcomeUnknown: the command may be applied or not.
         """
+        if isinstance(command, Enqueue):
+            return await self.publisher.store(command, call.remaining_s())
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
             audit_change(call, command, reply)

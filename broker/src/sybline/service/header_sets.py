@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.delivery.columns import AMQP_MARK, is_amqp_set
+from sybline.delivery.rows import AMQP_MARK, is_amqp_set
 from sybline.v1 import streams_pb2 as pb
 
 _SHORT_STRING_BYTES_MAX: Final = 255

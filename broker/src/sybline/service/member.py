@@ -17,6 +17,8 @@ class MemberServices:
             parts.log.payload,
             parts.log.read_ahead,
             parts.machine,
+            is_in_memory=parts.log.is_in_memory,
+            in_flight=parts.in_flight,
             cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
         )
         self.directory = ConsumerDirectory(parts)

@@ -59,15 +59,6 @@ class HeaderRows:
         self._firsts = column_from(NUMBERS, columns.firsts)
         self._numbers = column_from(NUMBERS, columns.numbers)
 
-    def only(self, number: int, messages: int) -> bytes | None:
-        """Return the header set that the messages from `number` on share, or None if they have several."""
-        if not self._sets:
-            return b""
-        row = bisect_right(self._firsts, number)
-        if row < len(self._firsts) and number + messages > self._firsts[row]:
-            return None
-        return self._sets[self._numbers[row - 1]]
-
     def of(self, number: int, messages: int) -> Iterator[tuple[int, bytes]]:
         """Yield (message count, header set) pairs for the messages from `number` on."""
         if not self._sets:

@@ -91,13 +91,8 @@ class MessageAdministration:
         deliveries = [
             Delivery(each.position, 1, each.size_bytes, each.delivery_count, each.acquired_count) for each in page
         ]
-        contents: dict[int, tuple[bytes, bytes, Label]] = {}
-        async for columns in self._bodies.read_columns(queue, deliveries, {}, within_s=call.remaining_s()):
-            sets = list(columns.headers)
-            headers = (sets[number] for number in columns.header_numbers)
-            rows = zip(map(bytes, columns.bodies), headers, columns.labels, strict=True)
-            contents.update(zip(columns.positions, rows, strict=True))
-        return contents
+        read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
+        return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
 
     def _show(self, peeked: Peeked, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
         return pb.StoredMessage(

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from sybline import limits
 from sybline.api.convert import BatchReader, Content, content_digest, one_message, read_batch
 from sybline.api.dispatch import OK_STATUS
-from sybline.api.publishing import store_publish
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
@@ -25,7 +24,6 @@ class PublishMethods:
     """The publish methods."""
 
     def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._parts = parts
         self._body_bytes_max = parts.body_bytes_max
         self._gate = gate
 
@@ -72,5 +70,5 @@ class PublishMethods:
             key or "",
             b"" if key is None else content_digest(content),
         )
-        await store_publish(self._parts, self._gate, call, command)
+        await self._gate.execute(call, command)
         return OK_STATUS

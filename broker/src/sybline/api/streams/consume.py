@@ -1,10 +1,11 @@
 """Streams.Consume: the adapter between a gRPC stream and a `delivery.consumer.Consumer` (T-3 to T-5)."""
 
 import asyncio
-from collections.abc import Awaitable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import pairwise
+from operator import attrgetter
 from typing import Final
 
 import grpc
@@ -14,11 +15,10 @@ from sybline import limits
 from sybline.api.delivery_columns import fill_response
 from sybline.api.preauth import read_request
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S
-from sybline.delivery.columns import Columns
+from sybline.delivery.bodies import DISK_S, MemoryClaim
 from sybline.delivery.consumer import Consumer
-from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
+from sybline.delivery.rows import Rows
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -35,6 +35,8 @@ CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
+_bodies = attrgetter("bodies")
+_position = attrgetter("position")
 
 
 class ConsumeStream:
@@ -183,8 +185,7 @@ class ConsumeStream:
             self._reader.wake()
             is_ending_due = consumer.is_drained and not is_ending_sent
             if deliveries:
-                size = body_bytes_of(deliveries)
-                await (self._send_large(deliveries, size) if size > LARGE_BYTES else self._send(deliveries))
+                await self._send(deliveries)
             elif is_ending_due or self._is_keepalive_due or self._is_answer_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
@@ -222,33 +223,26 @@ class ConsumeStream:
             self._answer_timer = None
         return pb.ConsumeResponse(answered=self._answered, answered_too_late=consumer.too_late)
 
-    async def _send_large(self, deliveries: Sequence[Delivery], size: int) -> None:
-        """Wait for memory first (Z-7). The bodies stay in the log meanwhile."""
-        reservation = await self._parts.in_flight.sending.reserve(self._call.caller.consumer, size, within_s=DISK_S)
-        try:
-            await self._send(deliveries)
-        finally:
-            reservation.release()
-
     async def _send(self, deliveries: Sequence[Delivery]) -> None:
-        queue, response = self._consumer.queue, self._begin_response()
-        deliveries, facts = self._parts.machine().dead_letters(queue, deliveries)
-        if not facts and (cached := self._bodies.cached_columns(queue, deliveries)) is not None:
-            await self._write(response, cached)
-            self._consumer.sent(cached.body_bytes, 0)
+        queue, write = self._consumer.queue, self._call.context.write
+        if (rows := self._bodies.read_now(queue, deliveries)) is not None:
+            await write(self._encode(rows))
+            self._consumer.sent(rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages)
             return
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
-        async for columns in self._bodies.read_columns(queue, deliveries, facts, within_s=DISK_S):
-            missing -= sum(columns.counts)
-            body_bytes += columns.body_bytes
-            await self._write(response, columns)
-            response = pb.ConsumeResponse()
+        with ExitStack() as held:
+            claim = MemoryClaim(self._call.caller.consumer, DISK_S, held.callback)
+            async for rows in self._bodies.read(queue, deliveries, claim, within_s=DISK_S):
+                missing -= rows.messages
+                body_bytes += rows.body_bytes
+                await write(self._encode(rows))
         self._consumer.sent(body_bytes, missing)
 
-    def _write(self, response: pb.ConsumeResponse, columns: Columns) -> Awaitable[None]:
-        fill_response(columns, response, wall_time(self._parts))
-        return self._call.context.write(_BODIES.encode(response, columns.bodies, columns.body_bytes))
+    def _encode(self, rows: Rows) -> bytes:
+        response = self._begin_response()
+        fill_response(rows, response, wall_time(self._parts))
+        return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)
 
 
 def _parse(raw: bytes) -> pb.ConsumeRequest:
@@ -304,7 +298,3 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
         raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
     delays = dict(zip(ids, delays_ms, strict=True))
     return tuple(delays[each.position] for each in returned)
-
-
-def _position(ranged: PositionRange) -> int:
-    return ranged.position

@@ -8,7 +8,7 @@ frames or bytes are unconfirmed, a large frame waits for memory (Z-7), or the pa
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import accumulate
@@ -16,6 +16,7 @@ from typing import Final
 
 import grpc
 from google.protobuf.message import DecodeError
+from msgspec import structs
 
 from sybline import limits
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
@@ -25,7 +26,6 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import SyblineError
-from sybline.service.backpressure import find_publish_blocker
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -47,18 +47,15 @@ _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 class _Frame:
     """A frame that was read and is not confirmed yet."""
 
-    __slots__ = ("_confirmer", "_reservation", "bytes", "first", "last", "outcome", "refused", "rows")
+    __slots__ = ("_confirmer", "_reservation", "bytes", "first", "last", "outcome", "rejected", "rows")
 
-    def __init__(
-        self, first: int, content: FrameContent, bytes_: int, confirmer: Wakeup, reservation: Reservation | None
-    ) -> None:
+    def __init__(self, content: FrameContent, bytes_: int, confirmer: Wakeup, reservation: Reservation | None) -> None:
         self._confirmer = confirmer
         self._reservation = reservation
-        self.first = first
+        self.first, self.last = content.command.after + 1, content.command.sequence
         self.bytes = bytes_
         self.rows = content.rows
-        self.last = first + content.messages - 1
-        self.refused = content.refused
+        self.rejected = content.rejected
         self.outcome: Outcome | None = None
 
     def on_outcome(self, outcome: Outcome) -> None:
@@ -80,9 +77,8 @@ class PublishStream:
 
     def __init__(self, services: MemberServices, call: Call) -> None:
         self._parts = parts = services.parts
-        self._log = parts.log
         self._multiplexer = services.gate.multiplexer
-        self._replicating = parts.in_flight.replicating
+        self._publisher = services.gate.publisher
         self._frames_bytes_max = parts.in_flight.budget.stream_bytes
         self._call = call
         self._frames: deque[_Frame] = deque()
@@ -135,7 +131,7 @@ class PublishStream:
 
     async def _propose_large_frame(self, raw: bytes) -> None:
         session = self._call.caller.consumer
-        reservation = await self._replicating.reserve(session, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
+        reservation = await self._publisher.memory.reserve(session, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
         with ExitStack() as undo:
             undo.callback(reservation.release)
             if not self._is_read:
@@ -145,9 +141,6 @@ class PublishStream:
 
     def _propose_frame(self, raw: bytes, reservation: Reservation | None = None) -> Awaitable[None] | None:
         """Propose a frame, or return the work of proposing it in parts, which must end before the next frame."""
-        blocker = find_publish_blocker(self._log)
-        if blocker is not None:
-            raise blocker
         try:
             request, data, start, end = _BODIES.decode(raw)
         except DecodeError as error:
@@ -156,26 +149,29 @@ class PublishStream:
             raise invalid(
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
             )
-        first = self._check_numbers(request)
-        bodies = memoryview(data)[start:end]
-        content = read_frame(request, bodies, first, self._parts)
-        frame = _Frame(first, content, len(raw), self._confirmer, reservation)
+        first, bodies = self._check_numbers(request), memoryview(data)[start:end]
+        content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max)
+        frame = _Frame(content, len(raw), self._confirmer, reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
+        parts = None
+        if len(content.rows) == 1 or not self._needs_parts(content.command):
+            self._publisher.publish(content.command, frame.on_outcome)
+        elif (blocker := self._publisher.find_blocker()) is not None:  # A frame is admitted as a whole.
+            raise blocker
+        else:
+            parts = self._propose_parts(request, bodies, content, frame)
         self._last = frame.last
         self._frames.append(frame)
         self._frames_bytes += frame.bytes
-        if len(content.rows) > 1 and self._needs_parts(request.producer, content, frame):
-            return self._propose_parts(request, bodies, content, frame)
-        self._multiplexer.publish(self._build_command(request.producer, content, first), frame.on_outcome)
-        return None
+        return parts
 
-    def _needs_parts(self, producer: bytes, content: FrameContent, frame: _Frame) -> bool:
+    def _needs_parts(self, command: EnqueueFrame) -> bool:
         machine = self._parts.machine()
         if machine.version < EnqueuePart.since:
             return False
-        is_begun = frame.first <= machine.last_sequence(self._call.caller.user, producer) < frame.last
-        return is_begun or not is_light(machine, content)
+        is_begun = command.after < machine.last_sequence(command.caller.user, command.producer) < command.sequence
+        return is_begun or not is_light(machine, command)
 
     async def _propose_parts(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _Frame
@@ -184,16 +180,18 @@ class PublishStream:
         firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
         rejected: dict[int, PartRejected] = {}  # By `after`. A later reply may repeat or extend one.
         outcome: Outcome = _NOT_PROPOSED
-        start, kind = 0, partial(EnqueuePart, part_of=frame.last)
+        start, caller, body_bytes_max = 0, self._call.caller, self._parts.body_bytes_max
         try:
             while start < len(content.rows):
                 machine, outcome = self._parts.machine(), _NOT_PROPOSED
-                stored = machine.last_sequence(self._call.caller.user, request.producer)
+                stored = machine.last_sequence(caller.user, request.producer)
                 if firsts[start] <= stored < frame.last:  # An earlier stream has got this far, with cuts of its own.
                     start = bisect_right(firsts, stored + 1) - 1
                 end = find_cut(machine, content, start)
-                part = read_frame(*cut(request, bodies, content.rows, start, end), firsts[start], self._parts)
-                command = self._build_command(request.producer, part, firsts[start], kind)
+                part = read_frame(
+                    *cut(request, bodies, content.rows, start, end), firsts[start], caller, body_bytes_max
+                )
+                command = EnqueuePart(**structs.asdict(part.command), part_of=frame.last)
                 reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
                 self._multiplexer.publish(command, partial(resolve, reply))
                 outcome, start = await reply, end
@@ -204,23 +202,6 @@ class PublishStream:
                     outcome = PartEnqueued(outcome.index, tuple(rejected.values()))
         finally:
             frame.on_outcome(outcome)
-
-    def _build_command(
-        self, producer: bytes, content: FrameContent, first: int, kind: Callable[..., EnqueueFrame] = EnqueueFrame
-    ) -> EnqueueFrame:
-        return kind(
-            self._call.caller,
-            content.keys,
-            tuple(content.runs),
-            content.bodies,
-            producer=producer,
-            sequence=first + content.messages - 1,
-            after=first - 1,
-            headers=content.headers,
-            sizes=content.own_sizes,
-            exchanges=content.exchanges,
-            marks=content.marks,
-        )
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
@@ -247,11 +228,11 @@ class PublishStream:
                 frame = frames.popleft()
                 self._frames_bytes -= frame.bytes
                 if type(outcome) is not Enqueued:
-                    frame.refused, skips = find_unstored(
-                        frame.parts_of(outcome), frame.first, frame.rows, frame.refused
+                    frame.rejected, skips = find_unstored(
+                        frame.parts_of(outcome), frame.first, frame.rows, frame.rejected
                     )
                     skipped += skips
-                rejected += frame.refused
+                rejected += frame.rejected
                 confirmed = frame.last
             if confirmed:
                 self._confirmed = confirmed

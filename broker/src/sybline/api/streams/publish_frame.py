@@ -1,4 +1,4 @@
-"""Validates the columns of a publish frame and converts them to the content of a log entry.
+"""Validates the columns of a publish frame and converts them to a command.
 
 The cost barely grows with the number of messages, because the columns are checked and joined in C. An invalid message
 is rejected individually (T-1), while inconsistent columns end the stream.
@@ -13,12 +13,10 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.api.streams.publish_options import RowOptions, has_options, read_destinations, read_options
-from sybline.delivery.frames import join_marked_rows, join_rows
-from sybline.service.context import ApiContext
+from sybline.delivery.frames import build_frame
 from sybline.service.errors import CallError, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
-from sybline.state_machine.commands import NO_MARKS, EnqueueRun, Marks
-from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, join_headers
+from sybline.state_machine.commands import Caller, EnqueueFrame, EnqueueRun
 from sybline.state_machine.labels import split_destinations
 from sybline.v1 import streams_pb2 as pb
 
@@ -41,16 +39,9 @@ class RejectedMessages(NamedTuple):
 class FrameContent(Struct, frozen=True):
     """A parsed frame."""
 
-    keys: tuple[str, ...]
-    messages: int
+    command: EnqueueFrame  # The valid messages.
     rows: list[EnqueueRun]  # As received.
-    refused: list[RejectedMessages]  # The invalid messages, in order. They are not proposed.
-    runs: list[EnqueueRun]  # The valid messages, as they are stored.
-    own_sizes: bytes  # See `EnqueueFrame.sizes`.
-    bodies: memoryview
-    headers: HeaderColumns
-    exchanges: tuple[str, ...] = ()  # These two are as in `EnqueueFrame`.
-    marks: tuple[Marks, ...] = ()
+    rejected: list[RejectedMessages]  # The invalid messages, in order.
 
 
 class _Headers(NamedTuple):
@@ -61,16 +52,19 @@ class _Headers(NamedTuple):
     numbers: Sequence[int]  # Each row's index into `sets`.
 
 
-def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts: ApiContext) -> FrameContent:
+def read_frame(
+    request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
+) -> FrameContent:
     """Parse a frame whose first message has the sequence number `first`.
 
     Raises:
         CallError: the columns are inconsistent, or a field is unknown.
     """
     check_known_fields(request, "frame")
-    if (key := _key_of_single_message(request, len(bodies), parts.body_bytes_max)) is not None:
+    if (key := _key_of_single_message(request, len(bodies), body_bytes_max)) is not None:
         rows = [EnqueueRun(0, 1, len(bodies))]
-        return FrameContent((key,), 1, rows, [], rows, b"", bodies, NO_HEADERS)
+        command = build_frame(caller, (key,), rows, bodies, numbering=(request.producer, first - 1, first))
+        return FrameContent(command, rows, [])
     has_headers = request.headers or request.header_numbers
     exchanges: tuple[str, ...] = ()
     if request.destinations or has_options(request):
@@ -88,27 +82,27 @@ def read_frame(request: pb.PublishRequest, bodies: memoryview, first: int, parts
     has_empty = not min(sizes)
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
     rejected: list[RejectedMessages] = []
-    if has_empty or largest > parts.body_bytes_max or options.errors or (headers is not None and headers.errors):
+    if has_empty or largest > body_bytes_max or options.errors or (headers is not None and headers.errors):
         # Release 0.2.0 rejects empty bodies, and a resent frame must get the same rejections after an upgrade (T-2).
         # So only `destinations` allows them, with which no part of such a frame is stored before state version 3.
         allows_empty = bool(request.destinations)
-        rejected = _find_invalid_messages(first, rows, headers, options.errors, parts.body_bytes_max, allows_empty)
+        rejected = _find_invalid_messages(first, rows, headers, options.errors, body_bytes_max, allows_empty)
     kept: Sequence[int] = range(len(rows))
     valid = rows
     if rejected:
         kept = _kept_rows(first, rows, rejected)
         valid, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
-    columns = NO_HEADERS
-    if headers is not None:
-        columns = join_headers((rows[at].count, headers.sets[headers.numbers[at]]) for at in kept)
-    marks: tuple[Marks, ...] = ()
-    if has_empty or options.marks:
-        row_marks = [options.marks[at] for at in kept] if options.marks else [NO_MARKS] * len(valid)
-        runs, own_sizes, marks = join_marked_rows(valid, row_marks)
-    else:
-        runs, own_sizes = join_rows(valid)
-    messages = sum([row.count for row in rows])
-    return FrameContent(keys, messages, rows, rejected, runs, own_sizes, bodies, columns, exchanges, marks)
+    command = build_frame(
+        caller,
+        keys,
+        valid,
+        bodies,
+        exchanges=exchanges,
+        headers=() if headers is None else [headers.sets[headers.numbers[at]] for at in kept],
+        marks=[options.marks[at] for at in kept] if options.marks else (),
+        numbering=(request.producer, first - 1, first - 1 + sum([row.count for row in rows])),
+    )
+    return FrameContent(command, rows, rejected)
 
 
 def _key_of_single_message(request: pb.PublishRequest, size: int, body_bytes_max: int) -> str | None:

@@ -1,18 +1,18 @@
 """The service sybline.v1.Messaging: what streams publish and deliver, with one call per request. REST uses it."""
 
 import hashlib
-from collections.abc import Iterator, Sequence
 from typing import Any, Final
+
+from msgspec import structs
 
 from sybline import limits
 from sybline.api.convert import MessageIds
 from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.fetching import Fetcher
-from sybline.api.publishing import store_publish
 from sybline.api.streams.publish_frame import read_frame
-from sybline.delivery.columns import Columns
 from sybline.delivery.consumer import LEASE_BYTES
+from sybline.delivery.rows import Rows
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.header_sets import read_header_set
@@ -25,8 +25,8 @@ from sybline.service.validation import (
     invalid,
 )
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.commands import NO_MARKS, EnqueueFrame
-from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason
+from sybline.state_machine.commands import NO_MARKS
+from sybline.state_machine.replies import PartlyEnqueued, Reason
 from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
 
@@ -49,7 +49,6 @@ class _Messaging:
     def __init__(self, services: MemberServices) -> None:
         self._parts = services.parts
         self._gate = services.gate
-        self._bodies = services.bodies
         self._ids = MessageIds(services.parts.cluster_id)
         self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
 
@@ -62,22 +61,17 @@ class _Messaging:
         if key is not None:
             check_idempotency_key(key)
         body = request.body
-        content = read_frame(_as_frame(request, len(body)), memoryview(body), 1, self._parts)
-        if content.refused:
-            raise content.refused[0].why
-        command = EnqueueFrame(
-            call.caller,
-            content.keys,
-            tuple(content.runs),
-            content.bodies,
-            idempotency_key=key or "",
-            digest=hashlib.sha256(request.SerializeToString(deterministic=True)).digest() if key else b"",
-            headers=content.headers,
-            exchanges=content.exchanges,
-            # Before state version 3, which marks require, the idempotency key of a frame would be ignored.
-            marks=content.marks or ((NO_MARKS,) if key else ()),
+        content = read_frame(
+            _as_frame(request, len(body)), memoryview(body), 1, call.caller, self._parts.body_bytes_max
         )
-        reply = await store_publish(self._parts, self._gate, call, command)
+        if content.rejected:
+            raise content.rejected[0].why
+        command = structs.replace(content.command, sequence=0)
+        if key:
+            digest = hashlib.sha256(request.SerializeToString(deterministic=True)).digest()
+            # Before state version 3, which marks require, the idempotency key of a frame would be ignored.
+            command = structs.replace(command, idempotency_key=key, digest=digest, marks=command.marks or (NO_MARKS,))
+        reply = await self._gate.execute(call, command)
         response = pb.PublishMessageResponse()
         for each in reply.keys if isinstance(reply, PartlyEnqueued) else ():
             if each.refused.reason is not Reason.SKIPPED:
@@ -94,31 +88,25 @@ class _Messaging:
             raise invalid("max_messages", text, limits.FETCHED_MESSAGES_MAX, request.max_messages)
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
-    async def _encode(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:
-        response = pb.FetchMessagesResponse()
-        deliveries, facts = self._parts.machine().dead_letters(queue, deliveries)
-        async for columns in self._bodies.read_columns(queue, deliveries, facts, within_s=call.remaining_s()):
-            response.messages.extend(self._show(columns))
-        return response.SerializeToString()
-
-    def _show(self, columns: Columns) -> Iterator[pb.FetchedMessage]:
-        to_wall, header_sets = wall_time(self._parts), list(columns.headers)
-        for row, delivery in enumerate(columns.deliveries):
-            size, label, facts = columns.sizes[row], columns.labels[row], columns.facts.get(delivery.position)
-            for number in range(columns.counts[row]):
-                yield pb.FetchedMessage(
-                    id=self._ids.encode(columns.positions[row] + number),
-                    body=bytes(columns.bodies[row][number * size : (number + 1) * size]),
-                    headers=read_header_set(header_sets[columns.header_numbers[row]]),
+    def _encode(self, read: Rows) -> bytes:
+        response, to_wall = pb.FetchMessagesResponse(), wall_time(self._parts)
+        for row in read.rows:
+            size, label, facts = row.size, row.label, read.facts.get(row.delivery.position)
+            for number in range(row.count):
+                response.messages.add(
+                    id=self._ids.encode(row.position + number),
+                    body=bytes(row.bodies[number * size : (number + 1) * size]),
+                    headers=read_header_set(row.headers),
                     routing_key=label.routing_key,
                     exchange=label.exchange,
                     priority=label.priority,
                     group=label.group,
-                    published_ms=to_wall(columns.published_ms[row]),
-                    failures=delivery.delivery_count,
-                    deliveries=delivery.acquired_count,
+                    published_ms=to_wall(row.published_ms),
+                    failures=row.delivery.delivery_count,
+                    deliveries=row.delivery.acquired_count,
                     dead_letter=None if facts is None else show_dead_letter(facts, to_wall),
                 )
+        return response.SerializeToString()
 
 
 def _as_frame(request: pb.PublishMessageRequest, size: int) -> streams_pb2.PublishRequest:

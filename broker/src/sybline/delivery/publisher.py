@@ -1,0 +1,64 @@
+"""Admits the publishes of all adapters, or rejects them under backpressure (Z-5, Z-7). Consumers are never blocked."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+from sybline import limits
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.in_flight import ByteSemaphore
+from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
+from sybline.errors import PublishBlocked
+from sybline.replication.interface import ReplicatedLog
+from sybline.state_machine.commands import Enqueue
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import AnyReply
+
+
+class MemberPublisher:
+    """The way of a publish into the log."""
+
+    def __init__(
+        self, multiplexer: Multiplexer, log: ReplicatedLog, machine: Callable[[], StateMachine], memory: ByteSemaphore
+    ) -> None:
+        self._multiplexer = multiplexer
+        self._log = log
+        self._machine = machine
+        # A publish above LARGE_BYTES holds this from before it is parsed, which copies it, until its outcome.
+        self.memory = memory
+
+    def find_blocker(self) -> PublishBlocked | None:
+        """Return why the cluster accepts no publishes now, or None."""
+        if voters := self._log.voters_awaited():
+            return PublishBlocked(voters=voters)
+        alarm = self._log.shortage()
+        return None if alarm is None else PublishBlocked(resource=alarm.resource.value, member=alarm.member)
+
+    def publish(
+        self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = limits.CALL_DEADLINE_S_DEFAULT
+    ) -> None:
+        """Replicate a publish, after the earlier ones with the same deadline. `on_outcome` is never called inline.
+
+        Raises:
+            PublishBlocked: it was not admitted. This is no outcome, so that no later publish can overtake it.
+        """
+        if (blocker := self.find_blocker()) is not None:
+            raise blocker
+        self._multiplexer.publish(command, on_outcome, deadline_s)
+
+    async def store(self, command: Enqueue, deadline_s: float) -> AnyReply:
+        """Like `publish`, and wait for the reply. The duplicate of a stored publish gets it even if blocked (P-8).
+
+        Raises:
+            SyblineError: it was not admitted or not applied, or its outcome is unknown.
+        """
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        try:
+            self.publish(command, partial(resolve, outcome), deadline_s)
+        except PublishBlocked:
+            if command.idempotency_key:
+                await self._log.barrier(deadline_s=deadline_s)
+                if (reply := self._machine().reply_to_duplicate(command)) is not None:
+                    return reply
+            raise
+        return unwrap(await outcome)

@@ -1,0 +1,88 @@
+"""Leased messages with their bodies, as every adapter gets them to encode."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.state_machine.labels import Label
+from sybline.state_machine.queues.deaths import DeadLetterInfo
+from sybline.state_machine.replies import Delivery
+
+# The limit for the bodies and metadata of one response. A single row may exceed it; its lease bounds its size.
+RESPONSE_BYTES: Final = 1 * limits.MIB
+_DEATH_BYTES: Final = 48  # An encoded death without the name of its queue.
+AMQP_MARK: Final = b"\0"  # It begins a stored header set that holds AMQP properties.
+_GROWTH_MAX: Final = 6  # In JSON, one byte of those may become `null, ` or `\u0001`.
+
+
+class Row(Struct, gc=False):
+    """Consecutive messages of a delivery that share their size, headers and label."""
+
+    position: int  # The id of the first message.
+    count: int
+    size: int  # Of each body.
+    bodies: memoryview
+    headers: bytes
+    label: Label
+    delivery: Delivery
+    published_ms: int  # In log time.
+
+
+class Rows:
+    """The rows of one response."""
+
+    __slots__ = (
+        "_bytes",
+        "_last_facts",
+        "_last_label",
+        "body_bytes",
+        "facts",
+        "has_labels",
+        "headers",
+        "messages",
+        "queue",
+        "rows",
+    )
+
+    def __init__(self, queue: str, facts: Mapping[int, DeadLetterInfo]) -> None:
+        """`facts` has the dead-letter metadata by delivery position."""
+        self.queue = queue
+        self.facts = facts
+        self.rows: list[Row] = []
+        self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
+        self.has_labels = False  # Whether any row has a label other than the queue's name.
+        self.messages = self.body_bytes = 0
+        self._bytes = 0  # The size of all bodies and metadata.
+        self._last_facts: DeadLetterInfo | None = None
+        self._last_label = Label(queue)
+
+    def add(self, row: Row) -> bool:
+        """Add a row, or return False if the response is full. The first row always fits."""
+        headers, label = row.headers, row.label
+        size = body_bytes = row.count * row.size
+        is_new = headers not in self.headers
+        if is_new and headers:
+            size += len(headers) * (_GROWTH_MAX if is_amqp_set(headers) else 1)
+        if self._bytes + size > RESPONSE_BYTES and self.rows:
+            return False
+        if is_new:
+            self.headers[headers] = len(self.headers)
+        if label != self._last_label or label.group:
+            self._last_label, self.has_labels = label, True
+            size += len((label.routing_key + label.exchange + label.group).encode())
+        if self.facts and (facts := self.facts.get(row.delivery.position)) is not None and facts != self._last_facts:
+            self._last_facts = facts
+            size += _DEATH_BYTES + len(facts.queue.encode())
+            size += sum([_DEATH_BYTES + len(each.queue.encode()) for each in facts.history()])
+        self._bytes += size
+        self.body_bytes += body_bytes
+        self.messages += row.count
+        self.rows.append(row)
+        return True
+
+
+def is_amqp_set(stored: bytes) -> bool:
+    """Return whether a header set was published over AMQP."""
+    return stored[:1] == AMQP_MARK
