@@ -164,6 +164,7 @@ def test_broad_excepts_stand_only_at_the_named_edges() -> None:
         "broker/src/sybline/api/dispatch.py",
         "broker/src/sybline/client/handlers.py",
         "broker/src/sybline/state_machine/machine.py",
+        "broker/src/sybline/api/streams/consume.py",
     }
     found = []
     for path in own_modules():

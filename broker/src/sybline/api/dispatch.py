@@ -16,6 +16,7 @@ import structlog
 from google.protobuf.message import DecodeError
 
 from sybline import limits
+from sybline.api.direct import try_read
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
 from sybline.api.statuses import abort_call
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
@@ -87,8 +88,7 @@ class Dispatcher:
         """Execute a call and return its response or error. REST calls enter here too."""
         self._begun += 1
         method = self._methods[path]
-        serve = partial(self._serve_publish, method) if method.is_publish else partial(self._serve, path, method)
-        response = await self._serve_guarded(path, context, serve)
+        response = await self._serve_guarded(path, context, partial(self._serve, path, method))
         if not self._may_respond.is_set():
             await self._may_respond.wait()
         return response
@@ -158,43 +158,41 @@ class Dispatcher:
 
     async def _serve(self, path: str, method: Method[Any], call: Call) -> bytes:
         check_metadata(call.metadata)
-        if method.needs_session and not (method.takes_password and call.is_by_password):
-            call.caller = await self._gate.find_caller(call)
-            raw = await read_request(call.context, asyncio.timeout(call.remaining_s()))
-            check_request_size(raw, self._request_bytes_max)
-        else:
+        if not method.needs_session or (method.takes_password and call.is_by_password):
             unauthenticated = self._unauthenticated[path]
-            raw = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
-        return await method.serve(call, _parse(method, raw))
-
-    async def _serve_publish(self, method: Method[Any], call: Call) -> bytes:
-        """Like `_serve`, with backpressure. gRPC hides the size of an unread request, so it counts as the largest."""
-        check_metadata(call.metadata)
+            request = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
+            return await method.serve(call, _parse(method, request))
         call.caller = await self._gate.find_caller(call)
-        context, session, in_flight = call.context, call.caller.consumer, self._in_flight
-        size = (isinstance(context, HttpContext) and context.content_bytes) or self._request_bytes_max
-        receiving: Reservation | None = None
-        replicating: Reservation | None = None
-        try:
-            if size > LARGE_BYTES:
-                receiving = in_flight.receiving.try_reserve(session, size) or await in_flight.receiving.reserve(
-                    session, size, within_s=call.wait_s()
-                )
-            raw = await read_request(context, asyncio.timeout(call.remaining_s()))
-            check_request_size(raw, self._request_bytes_max)
-            if receiving is not None and len(raw) > LARGE_BYTES:
-                receiving.shrink(len(raw))
-                replicating = await self._gate.publisher.memory.reserve(session, len(raw), within_s=call.wait_s())
-        finally:
-            if receiving is not None:
-                receiving.release()
+        raw, memory = try_read(call.context), None
+        if raw is None or len(raw) > LARGE_BYTES:  # Otherwise it needs neither a timer nor a reservation.
+            raw, memory = await self._read(call, raw, is_publish=method.is_publish)
         try:
             request = _parse(method, raw)
             del raw
             return await method.serve(call, request)
         finally:
-            if replicating is not None:
-                replicating.release()
+            if memory is not None:
+                memory.release()
+
+    async def _read(self, call: Call, raw: bytes | None, *, is_publish: bool) -> tuple[bytes, Reservation | None]:
+        """Return the request, and the memory of a large publish. One of unknown size counts as the largest."""
+        context, session, stage = call.context, call.caller.consumer, self._in_flight.receiving
+        size = (isinstance(context, HttpContext) and context.content_bytes) or self._request_bytes_max
+        receiving: Reservation | None = None
+        try:
+            if is_publish and size > LARGE_BYTES:
+                receiving = stage.try_reserve(session, size) or await stage.reserve(
+                    session, size, within_s=call.wait_s()
+                )
+            request: bytes = raw or await read_request(context, asyncio.timeout(call.remaining_s()))
+            check_request_size(request, self._request_bytes_max)
+            if receiving is None or len(request) <= LARGE_BYTES:
+                return request, None
+            receiving.shrink(len(request))
+            return request, await self._gate.publisher.memory.reserve(session, len(request), within_s=call.wait_s())
+        finally:
+            if receiving is not None:
+                receiving.release()
 
 
 def _parse(method: Method[RequestT], raw: bytes) -> RequestT:

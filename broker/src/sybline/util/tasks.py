@@ -39,6 +39,11 @@ class Wakeup:
         self._waiter = waiter = self._loop.create_future()
         return waiter
 
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether the task waits, and has not been woken."""
+        return self._waiter is not None and not self._waiter.cancelled()
+
     def wake(self) -> None:
         """Wake the task, if it waits."""
         waiter = self._waiter

@@ -1,7 +1,10 @@
-"""Streams.Consume: the adapter between a gRPC stream and a `delivery.consumer.Consumer` (T-3 to T-5)."""
+"""Streams.Consume: the adapter between a gRPC stream and a `delivery.consumer.Consumer` (T-3 to T-5).
+
+Requests and small deliveries are handled in callbacks. The writer task does whatever has to wait.
+"""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import pairwise
@@ -13,6 +16,7 @@ from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.delivery_columns import fill_response
+from sybline.api.direct import find_try_write, read_each
 from sybline.api.preauth import read_request
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, MemoryClaim
@@ -51,10 +55,13 @@ class ConsumeStream:
         self._consumers = services.gate.consumers
         self._directory = services.directory
         self._call = call
+        self._try_write = find_try_write(call.context)
+        self._work: Callable[[], Awaitable[None]] | None = None  # What the writer must do before anything else.
         self._requests = 0
         self._answered = 0  # The value of `answered` that the client has.
         self._last_with_acks = 0  # The number of the last request that had acks or nacks.
         self._awaited = 0  # The client waits for `answered` to reach this.
+        self._held_until_s = 0.0  # When the confirm that waits for a delivery is due, or 0 if there is none.
         self._answer_timer: asyncio.TimerHandle | None = None
         self._prefetch = 0  # Credit plus unacked messages when the client last granted credit.
         self._is_ending = False
@@ -79,7 +86,7 @@ class ConsumeStream:
         check_queue_name(first.queue, field="queue")
         check_subscription(first.subscription)
         await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
-        consumer = await self._consumers.open(self._call.caller, first.queue, self._writer.wake, first.subscription)
+        consumer = await self._consumers.open(self._call.caller, first.queue, self._on_change, first.subscription)
         if isinstance(consumer, Rejected):
             raise rejection_error(consumer)
         self._consumer = consumer
@@ -100,6 +107,8 @@ class ConsumeStream:
             raise
         finally:
             reading.cancel()
+            if self._answer_timer is not None:
+                self._answer_timer.cancel()
             self._directory.stream_closed(first.queue, consumer.holder.consumer)
             self._consumers.close(consumer, partial(resolve, closed), is_broken=is_broken)
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
@@ -121,14 +130,16 @@ class ConsumeStream:
 
     # --- requests ---
     async def _read(self, request: pb.ConsumeRequest) -> None:
+        self._handle_request(request)
         while True:
-            self._handle_request(request)
             while self._consumer.unsettled_ranges >= CREDIT_MAX:
                 await self._reader.wait()
-            raw = await self._call.context.read()
-            if raw is grpc.aio.EOF:  # type: ignore[comparison-overlap]  # it has no type
+            if not await read_each(self._call.context, self._take):
                 return
-            request = _parse(raw)
+
+    def _take(self, raw: bytes) -> bool:
+        self._handle_request(_parse(raw))
+        return self._consumer.unsettled_ranges < CREDIT_MAX
 
     def _end_reading(self, reading: "asyncio.Task[None]") -> None:
         note_outcome(reading)
@@ -160,7 +171,8 @@ class ConsumeStream:
         if request.awaits_answer:
             self._gate.multiplexer.end_linger()
         if request.awaits_answer or (messages and not credit):
-            self._await_answer(self._last_with_acks)
+            self._awaited = self._last_with_acks
+            self._on_change()
         if credit:
             self._prefetch = prefetch
         if credit or credit_bytes:
@@ -169,23 +181,38 @@ class ConsumeStream:
             self._is_keepalive_due = True
             self._writer.wake()
 
-    def _await_answer(self, request: int) -> None:
-        """Confirm the acks up to this request as soon as they are committed."""
-        self._awaited = max(self._awaited, request)
-        if self._consumer.settled_tag > self._answered:
+    # --- responses ---
+    def _on_change(self) -> None:
+        """Deliver a lease from here if that needs no waiting, and wake the writer only if it has something to do."""
+        if not self._writer.is_waiting:
+            return
+        consumer = self._consumer
+        self._reader.wake()
+        if consumer.is_draining or consumer.failure is not None or self._is_half_closed:
+            self._writer.wake()
+        elif consumer.has_lease:
+            try:
+                self._work = self._send_now()
+            except Exception as error:  # noqa: BLE001 - the writer raises it, so that it cannot reach the commit (C-9)
+                self._work = partial(_raise, error)
+            if self._work is not None:
+                self._writer.wake()
+        elif self._is_answer_due():
             self._writer.wake()
 
-    # --- responses ---
     async def _deliver(self) -> None:
         consumer, is_ending_sent = self._consumer, False
         while True:
             if self._is_ending and not consumer.is_draining:
                 consumer.drain()
-            deliveries = consumer.take_lease()
             self._reader.wake()
             is_ending_due = consumer.is_drained and not is_ending_sent
-            if deliveries:
-                await self._send(deliveries)
+            if (work := self._work) is not None:
+                self._work = None
+                await work()
+                del work  # It holds a response.
+            elif consumer.has_lease:
+                self._work = self._send_now()
             elif is_ending_due or self._is_keepalive_due or self._is_answer_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
@@ -206,10 +233,16 @@ class ConsumeStream:
         is_awaited = self._awaited > self._answered or self._is_half_closed or consumer.failure is not None
         if is_awaited or not self._gate.multiplexer.is_busy:
             return True
-        if self._answer_timer is None:
-            loop = asyncio.get_running_loop()
-            self._answer_timer = loop.call_later(ANSWER_DELAY_S, self._await_answer, consumer.settled_tag)
-        return False
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
+        self._held_until_s = self._held_until_s or now_s + ANSWER_DELAY_S
+        if self._answer_timer is None and now_s < self._held_until_s:  # A delivery leaves it running for later acks.
+            self._answer_timer = loop.call_at(self._held_until_s, self._on_answer_timer)
+        return now_s >= self._held_until_s
+
+    def _on_answer_timer(self) -> None:
+        self._answer_timer = None
+        self._on_change()
 
     def _begin_response(self) -> pb.ConsumeResponse:
         """Return a response that confirms the acks and nacks committed since the last one."""
@@ -217,18 +250,21 @@ class ConsumeStream:
         self._is_keepalive_due = False
         if consumer.settled_tag == self._answered:
             return pb.ConsumeResponse()
-        self._answered = consumer.settled_tag
-        if self._answer_timer is not None:
-            self._answer_timer.cancel()
-            self._answer_timer = None
+        self._answered, self._held_until_s = consumer.settled_tag, 0.0
         return pb.ConsumeResponse(answered=self._answered, answered_too_late=consumer.too_late)
 
-    async def _send(self, deliveries: Sequence[Delivery]) -> None:
+    def _send_now(self) -> Callable[[], Awaitable[None]] | None:
+        """Send the next lease, or return the work that is left of it."""
+        deliveries = self._consumer.take_lease()
+        rows = self._bodies.read_now(self._consumer.queue, deliveries)
+        if rows is None:
+            return partial(self._read_and_send, deliveries)
+        response = self._encode(rows)
+        self._consumer.sent(rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages)
+        return None if self._try_write(response) else partial(self._call.context.write, response)
+
+    async def _read_and_send(self, deliveries: Sequence[Delivery]) -> None:
         queue, write = self._consumer.queue, self._call.context.write
-        if (rows := self._bodies.read_now(queue, deliveries)) is not None:
-            await write(self._encode(rows))
-            self._consumer.sent(rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages)
-            return
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         with ExitStack() as held:
@@ -243,6 +279,10 @@ class ConsumeStream:
         response = self._begin_response()
         fill_response(rows, response, wall_time(self._parts))
         return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)
+
+
+async def _raise(error: Exception) -> None:
+    raise error
 
 
 def _parse(raw: bytes) -> pb.ConsumeRequest:

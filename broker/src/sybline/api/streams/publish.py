@@ -14,11 +14,11 @@ from functools import partial
 from itertools import accumulate
 from typing import Final
 
-import grpc
 from google.protobuf.message import DecodeError
 from msgspec import structs
 
 from sybline import limits
+from sybline.api.direct import find_try_write, read_each
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
 from sybline.api.streams.publish_parts import cut, find_cut, is_light
@@ -47,23 +47,15 @@ _BODIES: Final = LargeField(pb.PublishRequest, "bodies")
 class _Frame:
     """A frame that was read and is not confirmed yet."""
 
-    __slots__ = ("_confirmer", "_reservation", "bytes", "first", "last", "outcome", "rejected", "rows")
+    __slots__ = ("bytes", "first", "last", "memory", "outcome", "rejected", "rows")
 
-    def __init__(self, content: FrameContent, bytes_: int, confirmer: Wakeup, reservation: Reservation | None) -> None:
-        self._confirmer = confirmer
-        self._reservation = reservation
+    def __init__(self, content: FrameContent, bytes_: int, memory: Reservation | None) -> None:
         self.first, self.last = content.command.after + 1, content.command.sequence
         self.bytes = bytes_
+        self.memory = memory
         self.rows = content.rows
         self.rejected = content.rejected
         self.outcome: Outcome | None = None
-
-    def on_outcome(self, outcome: Outcome) -> None:
-        """Record what has become of the frame."""
-        self.outcome = outcome
-        if self._reservation is not None:
-            self._reservation.release()
-        self._confirmer.wake()
 
     def parts_of(self, outcome: Outcome) -> Sequence[PartRejected]:
         """Return the rejections in the reply to the frame, whether it was stored in parts or as a whole."""
@@ -81,6 +73,8 @@ class PublishStream:
         self._publisher = services.gate.publisher
         self._frames_bytes_max = parts.in_flight.budget.stream_bytes
         self._call = call
+        self._try_write = find_try_write(call.context)
+        self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
         self._frames: deque[_Frame] = deque()
         self._frames_bytes = 0
         self._last = 0  # The sequence number of the last message that was read.
@@ -117,17 +111,22 @@ class PublishStream:
 
     async def _read(self) -> None:
         while not self._is_read:
-            if len(self._frames) >= limits.FRAMES_IN_HAND_MAX or self._frames_bytes >= self._frames_bytes_max:
+            if not self._has_room():
                 await self._reader.wait()
-                continue
-            raw = await self._call.context.read()
-            if raw is grpc.aio.EOF or self._is_read:  # type: ignore[comparison-overlap]  # EOF has no type
+            elif not await read_each(self._call.context, self._take):
                 return
-            if len(raw) > LARGE_BYTES:
-                await self._propose_large_frame(raw)
-            elif (parts := self._propose_frame(raw)) is not None:
-                await parts
-            del raw  # It holds up to 4 MiB, and the next frame may come much later.
+            elif self._work is not None:
+                await self._work
+                self._work = None
+
+    def _has_room(self) -> bool:
+        return len(self._frames) < limits.FRAMES_IN_HAND_MAX and self._frames_bytes < self._frames_bytes_max
+
+    def _take(self, raw: bytes) -> bool:
+        if self._is_read:
+            return False
+        self._work = self._propose_large_frame(raw) if len(raw) > LARGE_BYTES else self._propose_frame(raw)
+        return self._work is None and self._has_room()
 
     async def _propose_large_frame(self, raw: bytes) -> None:
         session = self._call.caller.consumer
@@ -151,12 +150,12 @@ class PublishStream:
             )
         first, bodies = self._check_numbers(request), memoryview(data)[start:end]
         content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max)
-        frame = _Frame(content, len(raw), self._confirmer, reservation)
+        frame = _Frame(content, len(raw), reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
         parts = None
         if len(content.rows) == 1 or not self._needs_parts(content.command):
-            self._publisher.publish(content.command, frame.on_outcome)
+            self._publisher.publish(content.command, partial(self._on_outcome, frame))
         elif (blocker := self._publisher.find_blocker()) is not None:  # A frame is admitted as a whole.
             raise blocker
         else:
@@ -201,7 +200,7 @@ class PublishStream:
                     rejected |= {each.after: each for each in outcome.rejected}
                     outcome = PartEnqueued(outcome.index, tuple(rejected.values()))
         finally:
-            frame.on_outcome(outcome)
+            self._on_outcome(frame, outcome)
 
     def _check_numbers(self, request: pb.PublishRequest) -> int:
         """Validate the producer and sequence, and return the sequence number of the frame's first message."""
@@ -213,6 +212,20 @@ class PublishStream:
         if not request.sequence or (self._last and request.sequence != self._last + 1):
             raise invalid("sequence", "sequence must be {}, not {}", self._last + 1, request.sequence)
         return request.sequence
+
+    def _on_outcome(self, frame: _Frame, outcome: Outcome) -> None:
+        """Record what has become of a frame. A client that waits for each confirm gets it from here."""
+        frame.outcome = outcome
+        if frame.memory is not None:
+            frame.memory.release()
+        is_plain = type(outcome) is Enqueued and not frame.rejected and len(self._frames) == 1
+        if is_plain and self._confirmer.is_waiting and self._try_write(_encode(frame.last)):
+            self._frames.clear()
+            self._frames_bytes, self._confirmed = 0, frame.last
+            self._reader.wake()
+            if not self._is_read:
+                return
+        self._confirmer.wake()
 
     async def _confirm(self) -> None:
         frames = self._frames
@@ -260,7 +273,9 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode(confirmed: int, rejected: Sequence[RejectedMessages], skipped: Sequence[SkippedMessages]) -> bytes:
+def _encode(
+    confirmed: int, rejected: Sequence[RejectedMessages] = (), skipped: Sequence[SkippedMessages] = ()
+) -> bytes:
     if not (rejected or skipped):
         return _CONFIRMED_TAG + encode_varint(confirmed)
     skips = (pb.PublishSkip(sequence=each.first, count=each.messages, queue=each.queue) for each in skipped)

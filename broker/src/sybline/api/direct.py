@@ -1,0 +1,38 @@
+"""Reads and writes the messages of a call without waking a task, where the engine can.
+
+An engine on the event loop has `try_read`, `try_write` and `read_each`. For any other, these fall back to awaiting.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeAlias
+
+import grpc
+
+from sybline.service.call import Context
+
+Take: TypeAlias = Callable[[bytes], bool]  # Handles a request, and returns whether it can take the next one at once.
+
+
+def try_read(context: Context) -> bytes | None:
+    """Return the next request if it is known to have arrived."""
+    read: Callable[[], bytes | None] | None = getattr(context, "try_read", None)
+    return None if read is None else read()
+
+
+def find_try_write(context: Context) -> Callable[[bytes], bool]:
+    """Return a function that sends a response, or returns False if that needs `write`. No `write` may be pending."""
+    return getattr(context, "try_write", lambda _response: False)
+
+
+def read_each(context: Context, take: Take) -> Awaitable[bool]:
+    """Pass requests to `take` until it returns False. Return False instead of True if there are no more."""
+    return getattr(context, "read_each", partial(_await_each, context))(take)
+
+
+async def _await_each(context: Context, take: Take) -> bool:
+    while (request := await context.read()) is not grpc.aio.EOF:  # type: ignore[comparison-overlap]  # EOF has no type
+        if not take(request):
+            return True
+        del request  # It holds up to 4 MiB, and the next one may come much later.
+    return False
