@@ -421,7 +421,7 @@ spec:
       expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m]))
         > 0
       labels:
-        severity: info
+        severity: warning
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/administration.md#dead-letters
