@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -52,6 +52,12 @@ quick: sync
 test-all: lint imports proto-check  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
 	@$(MAKE) --no-print-directory -j2 integration clockless
 	@$(MAKE) --no-print-directory unit WORKERS=$$(($(WORKERS) + 1)) TESTS="$(CLOCKLESS:%=--ignore=%)"
+	@$(MAKE) --no-print-directory test-grpcio TESTS="$(PORTABLE_TESTS)"
+
+# The API tests that depend most on the gRPC engine. Those in tests/broker/api/engines always run on both.
+PORTABLE_TESTS := -m 'not slow' $(patsubst %,tests/broker/api/test_%.py,server preauth publish_streams consume_streams)
+test-grpcio: sync  ## tests on the portable gRPC engine; TESTS=… instead of tests/broker/api
+	TESTS_GRPC_ENGINE=grpcio $(BIN)/pytest -q -n $(WORKERS) $(or $(TESTS),tests/broker/api)
 
 # Integration tests wait for processes a third of their time. Tests that never look at a clock run in that time.
 CLOCKLESS := tests/simulation tests/broker/state_machine $(wildcard tests/broker/storage/test_journal_*.py)
@@ -136,6 +142,10 @@ fuzz-amqp: sync .venv-tools/.synced  ## fuzz the AMQP codec and whole connection
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
 	for target in $(or $(ONLY),codec connection); do \
 	  PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
+
+fuzz-grpc: sync .venv-tools/.synced  ## fuzz whole connections of the nghttp2 engine, in build/fuzz; SECONDS=n (default 180)
+	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
+	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
 
 # One worker more than there are cores, because these tests wait for processes. `test` does the same with quick tests.
 integration: sync  ## tests with real processes on loopback

@@ -10,6 +10,12 @@ RUN python -m venv /opt/build && /opt/build/bin/pip install --no-cache-dir --dis
       --require-hashes -r requirements/build.txt
 COPY requirements/broker.txt release/pip-target.sh requirements/
 ARG TARGETARCH
+# Debian's libnghttp2 for the image's processor, unpacked, because installing it there would need an emulator.
+# Scanners find its version in status.d.
+RUN architecture=${TARGETARCH:-$(dpkg --print-architecture)} && dpkg --add-architecture "$architecture" \
+ && apt-get update -qq && cd /tmp && apt-get download -qq "libnghttp2-14:$architecture" \
+ && dpkg-deb --extract libnghttp2-14_*.deb /nghttp2 && mkdir -p /nghttp2/var/lib/dpkg/status.d \
+ && dpkg-deb --field libnghttp2-14_*.deb >/nghttp2/var/lib/dpkg/status.d/libnghttp2-14
 # pysyncobj exists only as source. Without isolation it is built with the hashed tools; pip would fetch others for it.
 RUN python -m venv /opt/sybline && target=$(sh requirements/pip-target.sh /opt/sybline) \
  && /opt/build/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --no-deps $target \
@@ -26,6 +32,7 @@ FROM ${BASE}
 LABEL org.opencontainers.image.title="sybline" org.opencontainers.image.licenses="Apache-2.0"
 # A virtual environment cannot be moved: the same path in both stages.
 COPY --from=build /opt/sybline /opt/sybline
+COPY --from=build /nghttp2/ /
 # /data, and /node_data, where settings of earlier versions mount their volume. A new volume gets the directory's owner.
 COPY --from=build --chown=10001:10001 /volumes/ /
 USER 10001:10001

@@ -162,6 +162,10 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
 def test_broad_excepts_stand_only_at_the_named_edges() -> None:
     edges = {
         "broker/src/sybline/api/dispatch.py",
+        *(
+            f"broker/src/sybline/api/engines/nghttp2/{name}.py"
+            for name in ("connection", "requests", "session", "stream")
+        ),
         "broker/src/sybline/client/handlers.py",
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/api/streams/consume.py",

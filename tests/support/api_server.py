@@ -8,10 +8,8 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from unittest import mock
 
-import grpc
-
 from sybline import limits
-from sybline.api import server
+from sybline.api.engines import grpcio
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.session_store import SessionStore, StoreOptions
@@ -25,9 +23,11 @@ from sybline.service.stored_sessions import StoredSessions
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, CreateUser, OpenSession, RaiseVersion
 from sybline.state_machine.replies import Done, SessionOpened
+from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.util.memory_budget import MemoryBudget
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_log import MemoryLog
 from tests.support.ports import free_port
@@ -72,11 +72,13 @@ class Api:
         *,
         port: int = 0,
         reflection: bool = True,
-        credentials: grpc.ServerCredentials | None = None,
+        credentials: GrpcCredentials | None = None,
         store: StoreOptions | None = None,
         cluster_id: str = CLUSTER_ID,
         body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
         budget: MemoryBudget | None = None,
+        engine: str = ENGINE,
+        connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
     ) -> None:
         """`store`: where sessions are kept; None: in the log."""
         self.clock = ManualClock()
@@ -119,6 +121,8 @@ class Api:
             port=port or free_port(),  # one that no other program gets after this one has closed it
             reflection=reflection,
             credentials=credentials,
+            engine=engine,
+            connection_age_s=connection_age_s,
             die=self.ended_because.append,
         )
 
@@ -183,11 +187,13 @@ async def serving_api(
     *,
     port: int = 0,
     reflection: bool = True,
-    credentials: grpc.ServerCredentials | None = None,
+    credentials: GrpcCredentials | None = None,
     store: StoreOptions | None = None,
     cluster_id: str = CLUSTER_ID,
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
     budget: MemoryBudget | None = None,
+    engine: str = ENGINE,
+    connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
 ) -> AsyncIterator[Api]:
     """Serve for the time of a block."""
     api = Api(
@@ -198,6 +204,8 @@ async def serving_api(
         cluster_id=cluster_id,
         body_bytes_max=body_bytes_max,
         budget=budget,
+        engine=engine,
+        connection_age_s=connection_age_s,
     )
     await api.start()
     try:
@@ -205,7 +213,7 @@ async def serving_api(
     finally:
         api.log.released.set()
         # No client is left that may call once more.
-        with mock.patch.object(limits, "HOLD_ANSWERS_S_MAX", 0.0), mock.patch.object(server, "_PORT_POLL_S", 0.001):
+        with mock.patch.object(limits, "HOLD_ANSWERS_S_MAX", 0.0), mock.patch.object(grpcio, "_PORT_POLL_S", 0.001):
             await api.server.drain(0.0)
         api.hasher.close()
         if api.stored is not None:

@@ -13,7 +13,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from sybline.tls.files import TlsFiles
+from sybline.tls.files import Pem, TlsFiles
+from sybline.tls.grpc_credentials import GrpcCredentials
 from tests.support.volumes import MountedVolume
 
 CLUSTER = "sybline"
@@ -138,6 +139,12 @@ def write_material(directory: Path, pair: Pair, *trusted: Authority) -> TlsFiles
 def material(pair: Pair, *trusted: Authority) -> dict[str, bytes]:
     """Return the content of the files by their usual names."""
     return {"ca-cert.pem": b"".join(each.pem for each in trusted), "cert.pem": pair.certificate, "key.pem": pair.key}
+
+
+def server_credentials(pair: Pair, authority: Authority, *, is_mutual: bool = False) -> GrpcCredentials:
+    """Return the credentials of a client port."""
+    pem = Pem(pair.certificate, pair.key, authority.pem, authority.pem)
+    return GrpcCredentials(lambda: pem, require_client_certificate=is_mutual)
 
 
 def files_in(directory: Path) -> TlsFiles:

@@ -23,6 +23,7 @@ import grpc
 from sybline.addresses import format_amqp_url
 from sybline.v1 import mq_pb2, mq_pb2_grpc
 from tests.support.channels import Trust, open_channel
+from tests.support.engines import ENGINE
 from tests.support.partition import PeerNetwork
 from tests.support.ports import free_port
 from tests.support.preloaded import Forked, Starter
@@ -104,6 +105,8 @@ class Member:
         self.log_file.write(f"--- start {self.starts + 1} ---\n".encode())
         self.log_file.flush()
         environment = {**_clean_environment(), **self.environment}
+        if ENGINE != "auto" and self.program == SYBLINE:  # Earlier releases reject the setting.
+            environment.setdefault("SYBLINE_GRPC__ENGINE", ENGINE)
         if Member.starter is not None and Member.starter.can_start(self.program, environment):
             log = self.log_file.name
             self.process = Member.starter.start(["serve"], self.directory, environment, log, log)

@@ -122,6 +122,14 @@ STREAM_SESSION_MS: Final = 3 * 3_600 * 1000
 
 # --- Timeouts and concurrency ---
 CLIENT_PING_MS_MIN: Final = 10_000  # The shortest interval between a client's keepalive pings, as in gRPC for Go.
+GRPC_HANDSHAKE_S: Final = 30.0  # A gRPC client has this long for the TLS handshake and its HTTP/2 settings.
+GRPC_KEEPALIVE_S: Final = 60.0  # A member pings a gRPC client that has been silent for this long.
+GRPC_PING_TIMEOUT_S: Final = 60.0  # It closes the connection if the client stays silent for this much longer.
+GRPC_SEND_TIMEOUT_S: Final = 20.0  # On Linux it also closes it if the client's host accepts no data for this long.
+# The largest burst of HTTP/2 frames that advance no call, such as resets and settings. Then the nghttp2 engine closes
+# the connection. A cancelled call counts twice.
+GRPC_OVERHEAD_FRAMES_MAX: Final = 10_000
+GRPC_OVERHEAD_FRAMES_PER_S: Final = 1_000  # The highest sustained rate of such frames.
 LEASE_MS_DEFAULT: Final = 300_000  # The default lease of a fetched message (`queues.lease_s`).
 LEASE_RENEWAL_MS_MAX: Final = 3_600_000  # A lease can be renewed for this long, except over AMQP (L-5).
 TOKEN_MS_DEFAULT: Final = 1_800_000  # The default lifetime of a token.

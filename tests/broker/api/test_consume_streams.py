@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.api.server import _connection_age
 from sybline.api.streams import consume as consume_stream
 from sybline.delivery import consumers
 from sybline.delivery.multiplexer import Multiplexer
@@ -366,9 +365,8 @@ async def test_an_ending_stream_does_not_take_the_news_of_a_message_from_another
             assert (await receive(other, 1))[1] == [b"x"]
 
 
-def test_a_connection_outlives_each_of_its_streams() -> None:
-    options = dict(_connection_age(300.0))
-    assert options["grpc.max_connection_age_grace_ms"] >= 1.1 * 300_000 + limits.LEASE_RENEWAL_MS_MAX
+async def test_a_connection_outlives_each_of_its_streams(api: Api) -> None:
+    assert api.server.build_listener().connection_grace_s >= 1.1 * 300 + limits.LEASE_RENEWAL_MS_MAX / 1000
 
 
 # --- bounds ---

@@ -21,6 +21,7 @@ from sybline.v1.queues_pb2_grpc import QueuesStub
 from tests.support.api_server import Api
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.streams import receive, stream
 from tests.support.waiting import HANG_S, wait_until
@@ -40,7 +41,11 @@ async def at_follower(api: Api) -> AsyncIterator[Client]:
     log.propose, log.leaders_answer = api.log.propose, lambda note: api.polls.on_note(note)
     log.status = lambda: replace(api.log.status(), member=2, role="follower")
     server = ApiServer(
-        replace(api.parts, log=log, polls=RecentPolls(api.clock)), host="127.0.0.1", port=0, reflection=False
+        replace(api.parts, log=log, polls=RecentPolls(api.clock)),
+        host="127.0.0.1",
+        port=0,
+        reflection=False,
+        engine=ENGINE,
     )
     await server.start()
     client = await logged_in(f"127.0.0.1:{server.port}", ADMIN, ADMIN_PASSWORD)

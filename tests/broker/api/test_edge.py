@@ -351,7 +351,8 @@ async def test_a_member_keeps_nothing_of_a_request_that_it_has_refused(
 
 async def test_a_call_that_was_refused_is_gone_with_what_nobody_has_read_of_it(client: Client) -> None:
     def count_calls() -> int:
-        return sum(type(each).__name__ == "_ServicerContext" for each in gc.get_objects())
+        kinds = map(type, gc.get_objects())
+        return sum(kind.__name__ in ("_ServicerContext", "Stream") and hasattr(kind, "peer") for kind in kinds)
 
     async def send(path: str, request: bytes) -> None:
         with pytest.raises(grpc.aio.AioRpcError):

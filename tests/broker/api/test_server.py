@@ -15,12 +15,13 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from sybline import limits
 from sybline.api import dispatch as handlers
-from sybline.api import server
-from sybline.api.server import OPTIONS, ApiServer
+from sybline.api.engines import grpcio
+from sybline.api.server import ApiServer
 from sybline.state_machine.commands import Enqueue
 from tests.support.api_server import Api, serving_api
 from tests.support.client import FAILED, Client, outcome_of
 from tests.support.cluster import CHANNEL_OPTIONS
+from tests.support.engines import ENGINE
 from tests.support.raw_grpc import raw_unary
 from tests.support.waiting import HANG_S, wait_for
 
@@ -53,7 +54,7 @@ async def reflected(channel: grpc.aio.Channel) -> list[str]:
 
 # --- listening ---
 async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
-    taken = ApiServer(api.parts, host="127.0.0.1", port=api.server.port, reflection=False)
+    taken = ApiServer(api.parts, host="127.0.0.1", port=api.server.port, reflection=False, engine=ENGINE)
     with pytest.raises(OSError, match=f"127.0.0.1:{api.server.port}"):
         await taken.start()
     await taken.drain(0.0)
@@ -63,7 +64,7 @@ async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
 
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
 async def test_it_listens_where_it_is_told(api: Api, host: str) -> None:
-    server = ApiServer(api.parts, host=host, port=0, reflection=False)
+    server = ApiServer(api.parts, host=host, port=0, reflection=False, engine=ENGINE)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):
         pass
@@ -72,10 +73,11 @@ async def test_it_listens_where_it_is_told(api: Api, host: str) -> None:
     await asyncio.sleep(0)
 
 
-def test_every_option_is_one_that_grpc_knows() -> None:
+async def test_every_option_is_one_that_grpc_knows(api: Api) -> None:
     """It ignores the others without a word."""
     library = Path(cygrpc.__file__).read_bytes()
-    unknown = [name for name, _ in OPTIONS if name.encode() + b"\0" not in library]
+    options = grpcio.list_options(api.server.build_listener())
+    unknown = [name for name in options if name.encode() + b"\0" not in library]
     assert unknown == []
 
 
@@ -93,11 +95,7 @@ async def test_thousands_of_calls_at_once_are_all_answered(connections: int, mon
     """What gRPC refuses by itself, old clients hand to their application."""
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, SLOW_S)  # a slow machine reads the requests late …
-    options = {
-        **dict(OPTIONS),
-        "grpc.server_max_unrequested_time_in_server": int(SLOW_S),
-    }  # … and begins the calls late
-    monkeypatch.setattr(server, "OPTIONS", tuple(options.items()))
+    monkeypatch.setattr(limits, "CONNECTION_GRACE_S", SLOW_S)  # … and begins the calls late
     async with serving_api() as api:
         clients = [Client(api.address, timeout_s=SLOW_S) for _ in range(connections)]
         calls = [client.is_leader() for _ in range(2_000 // connections) for client in clients]
@@ -158,12 +156,12 @@ async def test_reflection_can_be_switched_off() -> None:
 
 
 # --- the end ---
-async def test_a_listener_that_ends_by_itself_ends_the_member(api: Api) -> None:
+async def test_a_listener_that_ends_by_itself_ends_the_member() -> None:
     """The process would go on, and say that it is well, with its port closed."""
-    assert api.server._server is not None
-    await api.server._server.stop(None)
-    await wait_for(lambda: api.ended_because, what="the end")
-    assert api.ended_because == ["client API ended"]
+    async with serving_api(engine="grpcio") as api:
+        await api.server.engine._server.stop(None)
+        await wait_for(lambda: api.ended_because, what="the end")
+        assert api.ended_because == ["client API ended"]
 
 
 # --- drain ---
@@ -217,7 +215,7 @@ async def test_a_drain_ends_with_its_grace_whatever_hangs(api: Api, client: Clie
 
 
 async def test_a_server_that_never_started_drains_at_once(api: Api) -> None:
-    await ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False).drain(10.0)
+    await ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE).drain(10.0)
 
 
 def _accepts(api: Api) -> bool:

@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-import grpc
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
 from kombu.exceptions import InconsistencyError
@@ -19,7 +18,7 @@ from sybline.celery import countdowns, declarations, leases
 from sybline.client.errors import PublishError, UnavailableError
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api, serving_api
-from tests.support.certificates import Authority, material
+from tests.support.certificates import Authority, material, server_credentials
 from tests.support.kombu_programs import DAY_S, receive, use
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_S, wait_for
@@ -223,9 +222,7 @@ async def test_a_worker_shows_its_certificate_to_members_that_ask_for_one(tmp_pa
     member, worker = ca.issue(), ca.issue(identity="")
     for name, content in material(worker, ca).items():
         (tmp_path / name).write_bytes(content)
-    credentials = grpc.ssl_server_credentials(
-        [(member.key, member.certificate)], root_certificates=ca.pem, require_client_auth=True
-    )
+    credentials = server_credentials(member, ca, is_mutual=True)
     files = {name: str(tmp_path / file) for name, file in (("ca_certs", "ca-cert.pem"), ("certfile", "cert.pem"))}
     async with serving_api(credentials=credentials) as api:
 
@@ -243,7 +240,7 @@ async def test_a_worker_trusts_the_cas_in_its_environment(monkeypatch: pytest.Mo
     ca = Authority()
     member = ca.issue()
     monkeypatch.setenv("SYB_CA", ca.pem.decode())
-    async with serving_api(credentials=grpc.ssl_server_credentials([(member.key, member.certificate)])) as api:
+    async with serving_api(credentials=server_credentials(member, ca)) as api:
         await use(api, lambda connection: Producer(connection).publish(1, routing_key="a", declare=[Queue("a")]))
         assert api.log.machine.ready_messages("a") == 1
 

@@ -3,13 +3,12 @@
 import asyncio
 from collections.abc import AsyncIterator
 
-import grpc
 import pytest
 
 import sybline
 from sybline.cli.main import main
 from tests.support.api_server import Api, serving_api
-from tests.support.certificates import Authority
+from tests.support.certificates import Authority, server_credentials
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +18,7 @@ async def secured(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
     """Serve with TLS, and describe the user ann in the environment."""
     authority = Authority()
     member = authority.issue()
-    async with serving_api(credentials=grpc.ssl_server_credentials([(member.key, member.certificate)])) as api:
+    async with serving_api(credentials=server_credentials(member, authority)) as api:
         await api.add_user("ann", "ROOT")
         monkeypatch.setenv("SYBLINE_URL", f"sybline://ann:ann@{api.address}")
         monkeypatch.setenv("SYB_CA", authority.pem.decode())

@@ -3,7 +3,6 @@
 import asyncio
 from pathlib import Path
 
-import grpc
 import pytest
 
 from sybline.cli.commands.member_commands import run_command
@@ -20,7 +19,7 @@ from sybline.errors import (
 from sybline.v1 import mq_pb2
 from tests.support.admin_cli import Run, parse
 from tests.support.api_server import TOKEN_S, Api, serving_api
-from tests.support.certificates import Authority
+from tests.support.certificates import Authority, server_credentials
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.memory_membership import JOINER
 from tests.support.ports import free_port
@@ -89,9 +88,7 @@ async def test_a_token_is_used_and_stays(api: Api) -> None:
 async def test_with_a_ca_the_command_talks_tls_and_shows_its_certificate() -> None:
     authority = Authority()
     server, own = authority.issue(), authority.issue(identity="")
-    credentials = grpc.ssl_server_credentials(
-        [(server.key, server.certificate)], authority.pem, require_client_auth=True
-    )
+    credentials = server_credentials(server, authority, is_mutual=True)
     async with serving_api(credentials=credentials) as api:
         trusting = Certificates(authority.pem, own.certificate, own.key)
         for tls, may in (

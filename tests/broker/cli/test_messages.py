@@ -8,7 +8,6 @@ import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-import grpc
 import pytest
 from msgspec import structs
 
@@ -25,7 +24,7 @@ from sybline.client.broker import Broker
 from sybline.errors import NoLeader, OutcomeUnknown
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
-from tests.support.certificates import Authority
+from tests.support.certificates import Authority, server_credentials
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.ports import free_port
 from tests.support.replicas import batch
@@ -213,7 +212,7 @@ async def test_over_tls_with_the_ca_that_signed(tmp_path: Path, monkeypatch: pyt
     server = authority.issue()
     ca = tmp_path / "ca.crt"
     ca.write_bytes(authority.pem)
-    credentials = grpc.ssl_server_credentials([(server.key, server.certificate)])
+    credentials = server_credentials(server, authority)
     async with serving_api(credentials=credentials) as api:
         arguments = ["--server", api.address, "--ca", str(ca), "--create", "orders", "text"]
         assert await asyncio.to_thread(main, ["publish", *arguments]) == 0

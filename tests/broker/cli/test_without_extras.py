@@ -6,11 +6,10 @@ import tomllib
 from asyncio.subprocess import PIPE
 from pathlib import Path
 
-import grpc
 import pytest
 
 from tests.support.api_server import serving_api
-from tests.support.certificates import Authority
+from tests.support.certificates import Authority, server_credentials
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S
@@ -71,7 +70,7 @@ async def test_messages_and_members_need_no_extra(tmp_path: Path) -> None:
     authority = Authority()
     (tmp_path / "ca.crt").write_bytes(authority.pem)
     pair = authority.issue()
-    credentials = grpc.ssl_server_credentials([(pair.key, pair.certificate)])
+    credentials = server_credentials(pair, authority)
     async with serving_api(credentials=credentials) as api:
         access = ["--server", api.address, "--user", ADMIN, "--ca", str(tmp_path / "ca.crt")]
         assert await run(tmp_path, "sybline.__main__", "publish", "--create", "orders", "one", *access) == (

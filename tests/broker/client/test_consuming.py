@@ -19,6 +19,7 @@ from sybline.delivery.consumer import LEASE_MS
 from sybline.state_machine.commands import Caller, CloseSession, DeleteQueue, OpenSession
 from sybline.testing.member import USER, MemoryMember
 from tests.support.api_server import Api
+from tests.support.engines import ENGINE
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
@@ -323,7 +324,7 @@ async def test_an_answer_after_the_end_of_its_lease_is_not_taken_for_stored(api:
 
 
 async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twice(api: Api) -> None:
-    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False)
+    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

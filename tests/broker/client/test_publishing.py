@@ -19,6 +19,7 @@ from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN
+from tests.support.engines import ENGINE
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
@@ -186,7 +187,7 @@ async def test_callers_hear_of_it_when_the_task_that_sends_has_ended(api: Api, b
 
 async def test_a_message_that_may_be_stored_is_not_called_safe_to_repeat(api: Api) -> None:
     """Its session ends before the confirm, and then the login fails."""
-    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False)
+    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

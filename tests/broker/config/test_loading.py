@@ -159,6 +159,7 @@ VALUES = {  # as written: as shown again
     "amqp.max_connections": ("50", "50"),
     "amqp.consumer_timeout_s": ("7200", "7200"),
     "listen.amqp_port": ("6672", "6672"),
+    "grpc.engine": ("grpcio", "grpcio"),
     "grpc.reflection": ("no", "false"),
     "grpc.connection_age_s": ("60", "60"),
     "grpc.drain_s": ("120", "120"),

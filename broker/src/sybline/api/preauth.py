@@ -7,15 +7,19 @@ methods that need no session, this module limits the number of pending requests 
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Iterable
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Iterable
+from functools import partial
+from typing import Any, TypeVar
 
 import grpc
+from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.statuses import abort_call
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import invalid, too_large
+
+RequestT = TypeVar("RequestT")
 
 
 async def read_request(context: Any, scope: asyncio.Timeout) -> Any:
@@ -42,17 +46,26 @@ def _require_request(request: Any) -> Any:
     return request
 
 
+def parse_request(parse: Callable[[bytes], RequestT], raw: bytes) -> RequestT:
+    """Return a decoded request.
+
+    Raises:
+        CallError: it is malformed.
+    """
+    try:
+        return parse(raw)
+    except DecodeError as error:
+        raise invalid("request", "request is malformed") from error
+
+
 def check_request_size(request: Any, bytes_max: int) -> None:
     """Check the size of a request.
 
     Raises:
         CallError: the request is too large.
     """
-    if request is grpc.aio.EOF:
-        return
-    size = len(request) if isinstance(request, bytes) else request.ByteSize()
-    if size > bytes_max:
-        raise too_large("request", "request of {} bytes exceeds the limit of {} bytes", size, bytes_max)
+    if request is not grpc.aio.EOF and len(request) > bytes_max:
+        raise too_large("request", "request of {} bytes exceeds the limit of {} bytes", len(request), bytes_max)
 
 
 def check_metadata(metadata: Iterable[tuple[str, str]]) -> None:
@@ -183,17 +196,19 @@ class UnauthenticatedServices(grpc.GenericRpcHandler):
             except CallError as error:
                 await abort_call(context, error)
 
-        return grpc.stream_stream_rpc_method_handler(handle, handler.request_deserializer, handler.response_serializer)
+        return grpc.stream_stream_rpc_method_handler(handle)
 
     async def _serve(self, handler: Any, context: Any) -> None:
         check_metadata(context.invocation_metadata() or ())
+        parse, encode = partial(parse_request, handler.request_deserializer), handler.response_serializer
         if handler.request_streaming:
-            request: Any = self._unauthenticated.read_requests(context)
+            request: Any = (parse(raw) async for raw in self._unauthenticated.read_requests(context))
         else:
-            deadline_s = limits.CALL_DEADLINE_S_DEFAULT
-            request = await self._unauthenticated.read_request(context, deadline_s=deadline_s)
+            request = parse(
+                await self._unauthenticated.read_request(context, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            )
         if not handler.response_streaming:
-            await context.write(await handler.unary_unary(request, context))
+            await context.write(encode(await handler.unary_unary(request, context)))
             return
         async for response in (handler.unary_stream or handler.stream_stream)(request, context):
-            await context.write(response)
+            await context.write(encode(response))

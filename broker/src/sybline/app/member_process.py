@@ -62,6 +62,7 @@ class MemberProcess:
         Raises:
             TlsFileError: the certificates cannot be used.
             InvalidDefinitions: the definitions file cannot be used.
+            EngineUnavailableError: the gRPC engine that the settings name cannot run on this system.
         """
         # The settings as of the start. Settings that may change while the member runs are read from `_live`.
         self._settings = settings = loaded.settings
@@ -130,6 +131,8 @@ class MemberProcess:
                 self._tasks.append(supervise(self._redis.follow_files(), name="files for Redis", die=end_process))
             await self._api.start()
             undo.pop_all()
+        because = {"because": self._api.fallback_reason} if self._api.fallback_reason else {}
+        log.info("grpc_engine", engine=self._api.engine.name, version=self._api.engine.version, **because)
         self._is_started = True
         self._http.rest.requests.open()
         if self._amqp is not None:
@@ -272,6 +275,7 @@ class MemberProcess:
         self._metrics.watch(self._member)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
+        self._metrics.name_grpc_engine(self._api.engine.name, self._api.engine.version)
         self._metrics.watch_settings(self._live)
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)
@@ -317,6 +321,7 @@ class MemberProcess:
             host=settings.listen.host,
             port=settings.listen.grpc_port,
             reflection=settings.grpc.reflection,
+            engine=settings.grpc.engine,
             connection_age_s=settings.grpc.connection_age_s,
             credentials=None if self._tls is None else self._tls.grpc_credentials(),
             reserved_files=self._rest_capacity * count_rest_ports(settings) + self._amqp_capacity,
@@ -363,6 +368,7 @@ class MemberProcess:
             settings_refused_because=self._live.refusal,
             settings_outweighed=self._list_overridden(),
             session_store_unreachable_because="" if self._redis is None else self._redis.store.trouble,
+            grpc_engine=f"{self._api.engine.name} {self._api.engine.version}",
             scrapes=self._metrics.scrapes,
             last_scrape_age_s=self._metrics.last_scrape_age_s,
             certificates=tuple(

@@ -337,6 +337,11 @@ class AmqpSection(Section):
 class GrpcSection(Section):
     """The gRPC listener."""
 
+    engine: values.GrpcEngine = Field(
+        default="auto",
+        description="The server that handles HTTP/2. `nghttp2` is faster and needs the system's libnghttp2; `grpcio` "
+        "runs everywhere. `auto` takes `nghttp2` if the library loads and has the fixes of version 1.61.",
+    )
     reflection: values.Flag = Field(default=True, description="Enable gRPC server reflection.")
     connection_age_s: values.ConnectionAge = Field(
         default=limits.CONNECTION_AGE_S_DEFAULT,

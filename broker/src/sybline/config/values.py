@@ -256,6 +256,9 @@ TokenDuration: TypeAlias = Annotated[
     Field(ge=1, le=limits.TOKEN_DURATION_S_MAX),
     Allowed(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}"),
 ]
+GrpcEngine: TypeAlias = Annotated[
+    Literal["auto", "nghttp2", "grpcio"], _spelled("auto", "nghttp2", "grpcio"), Allowed("auto, nghttp2 or grpcio")
+]
 SessionStore: TypeAlias = Annotated[Literal["log", "redis"], _spelled("log", "redis"), Allowed("log or redis")]
 Realm: TypeAlias = Annotated[
     str,

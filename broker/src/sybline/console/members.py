@@ -98,6 +98,7 @@ def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verd
         "disk_free": state.disk_free_bytes if state else None,
         "log": state.log_bytes if state else None,
         "version": status.version,
+        "grpc_engine": status.grpc_engine,
         "certificates": [
             {"usage": each.usage, "left_s": each.ends_in_ms / 1000, "ends_soon": each.ends_soon}
             for each in status.certificates

@@ -95,6 +95,7 @@ class MemberHealthInfo:
     certificates: tuple[CertificateInUse, ...] = ()  # empty without TLS
     scrapes: int = 0  # of the metrics, by Prometheus
     last_scrape_age_s: float = 0.0
+    grpc_engine: str = ""  # its name and version
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,6 +47,7 @@ _FSYNC: Final = Family("sybline_log_fsync_seconds", "histogram", "Duration of on
 _PROPOSAL: Final = Family("sybline_raft_proposal_seconds", "histogram", "Latency of a command, from proposal to reply.")
 _CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Time to write a checkpoint.")
 _LOGIN_FAILURES: Final = Family("sybline_login_failures_total", "counter", "Logins with a wrong password or user.")
+_GRPC_ENGINE: Final = Family("sybline_grpc_engine_info", "gauge", "Always 1. The labels name the gRPC engine.")
 _SESSION_STORE: Final = Family(
     "sybline_session_store_up", "gauge", "1 if Redis passes the health check, 0 if logins fail. Only with Redis."
 )
@@ -67,6 +68,7 @@ class Metrics:
         self.scrapes = 0
         self._scraped_s = 0.0
         self._build = label_text(version=version("sybline"), python=platform.python_version())
+        self._grpc_engine = ""
         self._member: MetricsSource | None = None
         self._tls: Sequence[TlsSource] = ()
         self._settings: SettingsSource | None = None
@@ -141,6 +143,10 @@ class Metrics:
         """Include the health of the session store in every scrape."""
         self._session_store_is_up = is_up
 
+    def name_grpc_engine(self, name: str, library_version: str) -> None:
+        """Include the gRPC engine in every scrape."""
+        self._grpc_engine = label_text(engine=name, version=library_version)
+
     def watch_amqp(self, count: Callable[[], AmqpCounts]) -> None:
         """Include the AMQP listener in every scrape."""
         self._count_amqp = count
@@ -158,6 +164,8 @@ class Metrics:
         ]
         if self._member is not None:
             parts += self._write_member(self._member)
+        if self._grpc_engine:
+            parts.append(write_family(_GRPC_ENGINE, [(self._grpc_engine, 1)]))
         if self._tls:
             parts.append(write_tls(self._tls))
         if self._settings is not None:

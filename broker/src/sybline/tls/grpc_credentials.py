@@ -1,43 +1,58 @@
-"""TLS of the client port: gRPC asks for the current material at every new connection."""
+"""TLS of the client port, for both gRPC engines. Each new connection gets the current material."""
+
+import ssl
+from collections.abc import Callable
+from typing import Final
 
 import grpc
 
-from sybline.tls.material import Material
-from sybline.tls.store import TlsStore
+from sybline.tls.files import Pem
+from sybline.tls.material import Usage, build_listening_context
+
+ALPN_HTTP2: Final = "h2"
+_HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 §9.2.2).
 
 
-class _Fetcher:
-    """Gives gRPC new material. gRPC calls it from its own threads, one call at a time."""
+class GrpcCredentials:
+    """Supports TLS 1.2 and 1.3. A client certificate is either required or not requested, as grpcio can do no more."""
 
-    def __init__(self, store: TlsStore) -> None:
-        self._store = store
-        self._given = store.material
+    def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool) -> None:
+        """`current` returns the same object until the material is replaced."""
+        self._current = current
+        self._requires_certificate = require_client_certificate
+        self._built: tuple[Pem, ssl.SSLContext] | None = None
 
-    def first(self) -> grpc.ServerCertificateConfiguration:
-        return _configuration(self._given)
+    def context(self) -> ssl.SSLContext:
+        """Return the context for the next connection of the nghttp2 engine.
 
-    def __call__(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return the material if it was replaced since the last connection; otherwise None."""
-        material = self._store.material
-        if material is self._given:
-            return None
-        self._given = material
-        return _configuration(material)
+        Raises:
+            OSError: the system is out of memory or file descriptors.
+        """
+        pem = self._current()
+        if self._built is None or self._built[0] is not pem:
+            verify = ssl.CERT_REQUIRED if self._requires_certificate else ssl.CERT_NONE
+            context = build_listening_context(pem, Usage("clients", ssl.TLSVersion.TLSv1_2, verify))
+            context.set_alpn_protocols([ALPN_HTTP2])
+            context.set_ciphers(_HTTP2_CIPHERS)
+            self._built = pem, context
+        return self._built[1]
+
+    def for_grpcio(self) -> grpc.ServerCredentials:
+        """Return the credentials for grpcio's server."""
+        given = self._current()
+
+        def fetch() -> grpc.ServerCertificateConfiguration | None:
+            """Return the material if it was replaced. gRPC calls this from its own threads, one call at a time."""
+            nonlocal given
+            previous, given = given, self._current()
+            return None if given is previous else _configuration(given)
+
+        return grpc.dynamic_ssl_server_credentials(
+            _configuration(given),
+            fetch,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
+            require_client_authentication=self._requires_certificate,
+        )
 
 
-def server_credentials(store: TlsStore, *, require_client_certificate: bool) -> grpc.ServerCredentials:
-    """Return credentials that reload from the store. gRPC supports TLS 1.2 and 1.3.
-
-    gRPC for Python either requires client certificates or does not ask for them.
-    """
-    fetcher = _Fetcher(store)
-    return grpc.dynamic_ssl_server_credentials(
-        fetcher.first(),
-        fetcher,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
-        require_client_authentication=require_client_certificate,
-    )
-
-
-def _configuration(material: Material) -> grpc.ServerCertificateConfiguration:
-    pem = material.pem
+def _configuration(pem: Pem) -> grpc.ServerCertificateConfiguration:
     return grpc.ssl_server_certificate_configuration([(pem.key, pem.certificate)], root_certificates=pem.trusted)

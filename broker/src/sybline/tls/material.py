@@ -101,6 +101,11 @@ def _check_identity(facts: CertificateInfo, files: TlsFiles, usage: Usage) -> No
 
 
 # --- contexts ---
+def build_listening_context(pem: Pem, usage: Usage) -> ssl.SSLContext:
+    """Return a further context for the `pem` of validated material, for a listener with options of its own."""
+    return _listen(pem, x509.load_pem_x509_certificates(pem.trusted), usage)
+
+
 def _listen(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
     context = _context(ssl.PROTOCOL_TLS_SERVER, pem, trusted, usage)
     context.verify_mode = usage.verify

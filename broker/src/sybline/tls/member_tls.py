@@ -5,11 +5,9 @@ import ssl
 from dataclasses import dataclass
 from typing import Literal
 
-import grpc
-
 from sybline.clock import Clock
 from sybline.tls.files import Refusals, TlsFiles
-from sybline.tls.grpc_credentials import server_credentials
+from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
@@ -61,9 +59,10 @@ class MemberTls:
         """Return the stores of both usages, for metrics."""
         return self._clients, self._peers
 
-    def grpc_credentials(self) -> grpc.ServerCredentials:
+    def grpc_credentials(self) -> GrpcCredentials:
         """Return the credentials of the client port."""
-        return server_credentials(self._clients, require_client_certificate=self._plan.client_auth == "required")
+        is_required = self._plan.client_auth == "required"
+        return GrpcCredentials(lambda: self._clients.material.pem, require_client_certificate=is_required)
 
     def http_context(self) -> ssl.SSLContext:
         """Return the context for the next HTTP connection. It requires no certificate, because probes have none."""

@@ -101,6 +101,7 @@ class Members:
             short_of=facts.short_of,
             settings_outweighed=facts.settings_outweighed,
             session_store_unreachable_because=facts.session_store_unreachable_because,
+            grpc_engine=facts.grpc_engine,
             scrapes=facts.scrapes,
             last_scrape_age_ms=int(facts.last_scrape_age_s * 1000),
             certificates=[

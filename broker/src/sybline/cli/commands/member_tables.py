@@ -90,6 +90,7 @@ def format_status(status: admin.MemberStatusResponse) -> str:
         ),
         ("settings", _show_settings(status)),
         ("version", status.version),
+        ("gRPC engine", status.grpc_engine or "grpcio"),  # Earlier releases have no other.
         ("term", f"{status.term}, {f'leader {status.leader}' if status.leader else 'no leader'}"),
         (
             "log",

@@ -91,6 +91,7 @@ export function membersPage(main) {
     ["Free disk space", member.disk_free === null ? "unknown" : bytes(member.disk_free)],
     ["Log size", member.log === null ? "unknown" : bytes(member.log)],
     ["Version", member.version || "unknown"],
+    ["gRPC engine", member.grpc_engine || "unknown"],
     ...member.certificates.map(({ usage, left_s: left }) => [
       certificateName(usage),
       expiry(left),

@@ -1,0 +1,61 @@
+"""What an engine gets, and what it must do. Both engines enforce the same limits."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+import grpc
+
+from sybline.tls.grpc_credentials import GrpcCredentials
+
+AGE_JITTER: Final = 0.1  # gRPC's own, so that connections that opened together do not close together.
+PING_STRIKES_MAX: Final = 2  # A client that pings too early more often than this is disconnected.
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """The address, the services and the limits of the client port.
+
+    A handler is a coroutine of the kind stream-unary or stream-stream. It ignores the request iterator, and reads and
+    writes bytes through its `service.call.Context`. Its task is cancelled if the call ends before it has returned.
+    """
+
+    host: str  # "" means all interfaces.
+    port: int  # 0 picks a free one.
+    credentials: GrpcCredentials | None  # None means plaintext.
+    services: Sequence[grpc.GenericRpcHandler]
+    open_services: grpc.GenericRpcHandler  # These need no session, and their calls may last.
+    request_bytes_max: int  # A larger request fails with RESOURCE_EXHAUSTED.
+    unread_bytes: int  # A client may send at most this much on a call before the handler reads it.
+    connections_max: int
+    connection_age_s: float
+    connection_grace_s: float  # An aged connection is closed after this time, even if it has calls.
+
+
+class GrpcEngine(Protocol):
+    """A gRPC server."""
+
+    @property
+    def name(self) -> str:
+        """Return the value of `grpc.engine` that selects it."""
+
+    @property
+    def version(self) -> str:
+        """Return the version of its library."""
+
+    async def start(self, listener: Listener) -> int:
+        """Start serving, and return the port.
+
+        Raises:
+            OSError: the port cannot be used.
+        """
+
+    async def stop(self, grace_s: float) -> None:
+        """Send GOAWAY to all clients, and return once the port is closed. Calls are cancelled after `grace_s`."""
+
+    async def wait_stopped(self) -> None:
+        """Return once all connections have ended, after `stop` or because the engine has stopped by itself."""
+
+
+class EngineUnavailableError(OSError):
+    """An engine cannot run on this system. The text says why."""

@@ -1,0 +1,269 @@
+"""One client connection: it joins the socket, the session and the calls, and applies the policies of the port."""
+
+import asyncio
+import math
+import random
+import ssl
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.api.engines.interface import AGE_JITTER, PING_STRIKES_MAX
+from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session, SessionError
+from sybline.api.engines.nghttp2.shared import Shared
+from sybline.api.engines.nghttp2.stream import Stream
+from sybline.api.engines.nghttp2.wire import GrpcWire
+
+log = structlog.get_logger(__name__)
+
+_WRITE_BYTES: Final = 128 * limits.KIB  # The frames that are taken from the library for one write.
+# Each call queues at most its headers, its trailers, a reset and a few window updates.
+_QUEUED_FRAMES_MAX: Final = 8 * limits.CALLS_PER_CONNECTION_MAX
+_PING_INTERVAL_S_MIN: Final = 0.9 * limits.CLIENT_PING_MS_MIN / 1000  # A busy loop may have read the last ping late.
+_KEEPALIVE_PING: Final = b"is alive"
+_GOAWAY_PING: Final = b"goodbye!"
+_GOAWAY_S: Final = (
+    20.0  # An aged connection accepts calls this long if the client does not ack that ping, as in grpcio.
+)
+# gRPC clients follow each response with a ping, to estimate the bandwidth, unless one is unanswered. That doubles the
+# packets of a small message. So the ack waits this long, or until so much is sent that the client's window matters.
+_PING_ACK_DELAY_S: Final = 0.5
+_PING_ACK_BYTES: Final = 16 * limits.KIB
+
+
+class Connection:
+    """Implements `WireEvents`, `SessionEvents` and `StreamOwner`."""
+
+    session: Http2Session  # It exists while `_is_serving`.
+
+    def __init__(self, shared: Shared, tls: ssl.SSLContext | None, on_lost: Callable[["Connection"], None]) -> None:
+        self.shared = shared
+        self.wire = GrpcWire(self, tls)
+        self.after_receive: list[Callable[[], None]] = []
+        self._on_lost = on_lost
+        self._loop = shared.loop
+        self._streams: dict[int, Stream] = {}
+        self._answered: list[int] = []  # Streams that have their status while the client is still sending.
+        self._is_serving = self._is_greeted = self._is_flush_due = False
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._heard_s = self._loop.time()  # When the client last showed that it is alive and reading.
+        self._violation = b""  # The reason to disconnect the client once the library has returned.
+        self._overhead_left, self._overhead_s = float(limits.GRPC_OVERHEAD_FRAMES_MAX), self._heard_s
+        self._pinged_s, self._ping_strikes, self._sent_at_ping = -math.inf, 0, 0
+        self._held_ping, self._held_ping_slot = b"", 0
+        self._is_leaving = False  # The client has been asked to reconnect.
+        self._set_timer("alive", limits.GRPC_HANDSHAKE_S, self.wire.abort)
+
+    def _set_timer(self, purpose: str, delay_s: float, callback: Callable[[], None]) -> None:
+        if (earlier := self._timers.get(purpose)) is not None:
+            earlier.cancel()
+        self._timers[purpose] = self._loop.call_later(delay_s, callback)
+
+    # --- the socket ---
+    def on_open(self) -> None:
+        self.session = Http2Session(self, self._streams)
+        self._is_serving = True
+        age_s = self.shared.listener.connection_age_s * random.uniform(1 - AGE_JITTER, 1 + AGE_JITTER)
+        self._set_timer("age", age_s, self._retire)
+        self.request_flush()
+
+    def on_bytes(self, data: bytes) -> None:
+        try:
+            if self.session.receive(data):
+                self.request_flush()
+            if not self.wire.is_blocked:
+                self._heard_s = self._loop.time()
+            elif self.session.count_queued_frames() > _QUEUED_FRAMES_MAX:
+                raise SessionError("the client does not read")
+            if self._violation:
+                self.session.go_away(ErrorCode.ENHANCE_YOUR_CALM, self._violation)
+                self.wire.write(self.session.send(_WRITE_BYTES))
+                raise SessionError(self._violation.decode())
+        except Exception as error:  # noqa: BLE001 - whatever a client causes ends only its own connection
+            self._break(error)
+        if self.after_receive:
+            callbacks, self.after_receive = self.after_receive, []
+            for callback in callbacks:
+                callback()
+
+    def on_writable(self) -> None:
+        self._heard_s = self._loop.time()
+        self.request_flush()
+
+    def on_lost(self) -> None:
+        self._close()
+        self._on_lost(self)
+
+    def request_flush(self) -> None:
+        """Send what is queued, in one write for this turn of the loop."""
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self.shared.flush_soon(self._flush)
+
+    def _flush(self) -> None:
+        self._is_flush_due = False
+        try:
+            if self._is_serving:
+                self._send_frames()
+        except Exception as error:  # noqa: BLE001 - the other connections must still be flushed
+            self._break(error)
+
+    def _send_frames(self) -> None:
+        session, wire = self.session, self.wire
+        while not wire.is_blocked:
+            frames = session.send(_WRITE_BYTES)
+            if self._answered and len(frames) < _WRITE_BYTES:
+                self._reset_answered()
+                frames += session.send(_WRITE_BYTES)
+            if frames:
+                wire.write(frames)
+            if len(frames) < _WRITE_BYTES:
+                break
+        if session.is_finished():
+            self._close()
+        elif self._held_ping and session.sent - self._sent_at_ping >= _PING_ACK_BYTES:
+            self._ack_held_ping()
+
+    def _break(self, error: Exception) -> None:
+        if isinstance(error, SessionError):
+            log.debug("grpc_connection_closed", client=self.wire.peer, reason=str(error))
+        else:
+            log.error("grpc_connection_failed", client=self.wire.peer, exc_info=error)
+        self._close()
+
+    def _close(self) -> None:
+        """Free the session, cancel the calls, and close the socket. This is idempotent."""
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
+        self.wire.close()
+        if self._is_serving:
+            self._is_serving = False
+            self.shared.timers.discard(self._held_ping_slot, self._ack_held_ping)
+            with closing(self.session):
+                while self._streams:
+                    self._streams.popitem()[1].close()
+
+    # --- streams ---
+    def on_request(self, stream_id: int, fields: Fields | None) -> Stream:
+        stream = self._streams[stream_id] = Stream(self, stream_id)
+        stream.start(fields)
+        return stream
+
+    def on_stream_closed(self, stream_id: int) -> None:
+        stream = self._streams.pop(stream_id, None)
+        if stream is None or not stream.has_status:  # The client has reset it, or has made the library reset it.
+            self.on_overhead()
+            self.request_flush()  # It may have been the last one after a GOAWAY.
+        if stream is not None:
+            stream.close()
+
+    def reset_after_flush(self, stream_id: int) -> None:
+        """Reset a stream once its trailers are sent. An earlier reset would drop them."""
+        self._answered.append(stream_id)
+
+    def _reset_answered(self) -> None:
+        answered, self._answered = self._answered, []
+        for stream_id in answered:
+            if stream_id in self._streams:
+                self.session.reset(stream_id, ErrorCode.NO_ERROR)
+
+    # --- floods ---
+    def on_overhead(self) -> None:
+        now_s = self._loop.time()
+        earned = (now_s - self._overhead_s) * limits.GRPC_OVERHEAD_FRAMES_PER_S
+        self._overhead_left = min(limits.GRPC_OVERHEAD_FRAMES_MAX, self._overhead_left + earned) - 1
+        self._overhead_s = now_s
+        if self._overhead_left < 0:
+            self._violation = b"too_many_control_frames"
+
+    def on_settings(self) -> None:
+        self.on_overhead()
+        if not self._is_greeted:
+            self._is_greeted = True
+            self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
+
+    def on_ping(self, payload: bytes, *, is_ack: bool) -> None:
+        if is_ack:
+            self.on_overhead()
+            if payload == _GOAWAY_PING and self._is_leaving:
+                self._refuse_calls()
+            elif payload == _KEEPALIVE_PING and not self.wire.is_blocked:
+                self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
+            return
+        self._ack_held_ping()
+        now_s, sent = self._loop.time(), self.session.sent - self._sent_at_ping
+        if sent:
+            self._ping_strikes = 0
+        elif now_s - self._pinged_s < _PING_INTERVAL_S_MIN:
+            self._ping_strikes += 1
+        self._pinged_s, self._sent_at_ping = now_s, self.session.sent
+        if self._ping_strikes > PING_STRIKES_MAX:
+            self._violation = b"too_many_pings"  # Clients recognise this text, and ping less often.
+        elif 0 < sent < _PING_ACK_BYTES:
+            self._held_ping = payload
+            self._held_ping_slot = self.shared.timers.add(now_s + _PING_ACK_DELAY_S, self._ack_held_ping)
+        else:
+            self.session.ping(payload, is_ack=True)
+
+    def _ack_held_ping(self) -> None:
+        payload, self._held_ping = self._held_ping, b""
+        if payload and self._is_serving:
+            self.shared.timers.discard(self._held_ping_slot, self._ack_held_ping)
+            try:
+                self.session.ping(payload, is_ack=True)
+            except SessionError:
+                self.wire.abort()
+            self.request_flush()
+
+    # --- keepalive ---
+    def _keep_alive(self) -> None:
+        """Ping a client that has been silent or has not read, because a node that loses power closes no connection."""
+        heard_s = self._heard_s
+        left_s = heard_s + limits.GRPC_KEEPALIVE_S - self._loop.time()
+        if left_s > limits.TIMER_S_MIN:
+            self._set_timer("alive", left_s, self._keep_alive)
+            return
+        self.session.ping(_KEEPALIVE_PING, is_ack=False)
+        self.request_flush()
+        self._set_timer("alive", limits.GRPC_PING_TIMEOUT_S, lambda: self._check_heard_since(heard_s))
+
+    def _check_heard_since(self, heard_s: float) -> None:
+        if self._heard_s > heard_s:
+            self._keep_alive()
+        else:
+            self.wire.abort()
+
+    # --- GOAWAY ---
+    def _retire(self) -> None:
+        self.go_away(_GOAWAY_S)
+        self._set_timer("age", self.shared.listener.connection_grace_s, self.wire.abort)
+
+    def go_away(self, within_s: float) -> None:
+        """Ask the client to reconnect, and close the connection after its last call.
+
+        Calls are accepted until a ping shows that the client has seen the request, or for `within_s` (RFC 9113 §6.8).
+        """
+        if not self._is_serving:
+            self.wire.close()
+            return
+        self._set_timer("leave", within_s, self._refuse_calls)
+        if self._is_leaving:
+            return
+        self._is_leaving = True
+        try:
+            self.session.announce_go_away()
+            self.wire.write(self.session.send(_WRITE_BYTES))  # The ping would overtake it.
+            self.session.ping(_GOAWAY_PING, is_ack=False)
+        except Exception as error:  # noqa: BLE001 - the other connections must still be told
+            self._break(error)
+        self.request_flush()
+
+    def _refuse_calls(self) -> None:
+        if (timer := self._timers.pop("leave", None)) is not None:
+            timer.cancel()
+            self.session.go_away(ErrorCode.NO_ERROR, b"")
+            self.request_flush()

@@ -1,0 +1,117 @@
+"""The listener of the nghttp2 engine: it accepts connections up to their limit, and drains them."""
+
+import asyncio
+import errno
+import socket
+from contextlib import ExitStack
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.api.engines.interface import Listener
+from sybline.api.engines.nghttp2.connection import Connection
+from sybline.api.engines.nghttp2.library import read_version
+from sybline.api.engines.nghttp2.shared import Shared
+from sybline.util.acceptor import EVERY_ADDRESS, Acceptor, listen
+
+log = structlog.get_logger(__name__)
+
+_BACKLOG: Final = 4_096  # The clients of a failed member arrive together.
+_GOAWAY_S: Final = 5.0  # At shutdown, an idle client that does not read its GOAWAY is waited for this long.
+_CANCEL_S: Final = 1.0  # Cancelled handlers get this long to release what they hold.
+_POLL_S: Final = 0.005
+
+
+class Nghttp2Engine:
+    """Implements `GrpcEngine`."""
+
+    name = "nghttp2"
+    _shared: Shared  # It exists after `start`.
+
+    def __init__(self) -> None:
+        self.version = read_version()
+        self._acceptors: list[Acceptor] = []
+        self._connections: set[Connection] = set()
+        self._attaching: set[asyncio.Task[None]] = set()
+        self._ends_s = 0.0
+        self._is_stopping = asyncio.Event()
+
+    async def start(self, listener: Listener) -> int:
+        self._shared = Shared(listener)
+        sockets = _listen_on_all(listener.host, listener.port)
+        self._acceptors = [Acceptor(each, accepted=self._accept, failed=_log_failure) for each in sockets]
+        return self._acceptors[0].port
+
+    async def stop(self, grace_s: float) -> None:
+        for acceptor in self._acceptors:
+            acceptor.close()
+        self._ends_s = self._shared.loop.time() + grace_s
+        if self._attaching:
+            await asyncio.wait(self._attaching)  # Each takes a few turns of the loop, whatever its client does.
+        for connection in self._connections:
+            connection.go_away(_GOAWAY_S)
+        self._is_stopping.set()
+
+    async def wait_stopped(self) -> None:
+        await self._is_stopping.wait()
+        await self._wait_until_idle(self._ends_s)
+        for connection in self._connections:
+            connection.wire.abort()
+        await self._wait_until_idle(self._shared.loop.time() + _CANCEL_S)
+
+    async def _wait_until_idle(self, ends_s: float) -> None:
+        while self._shared.loop.time() < ends_s:  # Polling spares every call a check for the last one.
+            if not (self._connections or self._shared.calls):
+                return
+            await asyncio.sleep(_POLL_S)
+
+    def _accept(self, accepted: socket.socket) -> None:
+        listener = self._shared.listener
+        if len(self._connections) >= listener.connections_max:
+            accepted.close()
+            return
+        try:
+            tls = None if listener.credentials is None else listener.credentials.context()
+        except OSError as error:  # New material is loaded through a file descriptor, and none may be left.
+            _log_failure(error)
+            accepted.close()
+            return
+        connection = Connection(self._shared, tls, self._connections.discard)
+        self._connections.add(connection)
+        attaching = asyncio.create_task(self._attach(connection, accepted))
+        self._attaching.add(attaching)
+        attaching.add_done_callback(self._attaching.discard)
+
+    async def _attach(self, connection: Connection, accepted: socket.socket) -> None:
+        try:
+            if hasattr(socket, "TCP_USER_TIMEOUT"):  # Only Linux has it.
+                timeout_ms = round(limits.GRPC_SEND_TIMEOUT_S * 1000)
+                accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+            await self._shared.loop.connect_accepted_socket(lambda: connection.wire, accepted)
+        except OSError as error:  # The client has gone.
+            log.debug("grpc_connection_not_opened", error=repr(error))
+            accepted.close()
+            connection.on_lost()
+
+
+def _listen_on_all(host: str, port: int) -> list[socket.socket]:
+    """Listen on each address of a host that this machine has, as grpcio does: `localhost` usually has two."""
+    found = () if host in EVERY_ADDRESS else socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    sockets: list[socket.socket] = []
+    with ExitStack() as undo:
+        for address in dict.fromkeys([str(each[4][0]) for each in found] or [host]):
+            try:
+                sockets.append(undo.enter_context(listen(address, port, purpose="gRPC", backlog=_BACKLOG)))
+                port = sockets[0].getsockname()[1]
+            except OSError as error:
+                if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+                    raise
+        if not sockets:
+            raise OSError(errno.EADDRNOTAVAIL, f"{host} is no address of this machine")
+        undo.pop_all()
+    return sockets
+
+
+def _log_failure(error: OSError) -> None:
+    log.warning("grpc_accept_failed", error=str(error))

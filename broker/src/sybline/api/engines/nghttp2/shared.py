@@ -1,0 +1,70 @@
+"""What the connections of one port share: the handlers, the open calls, the timers and the flush."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+import grpc
+
+from sybline.api.engines.interface import Listener
+from sybline.api.engines.nghttp2.compression import Decompressor
+from sybline.api.engines.nghttp2.headers import StatusError
+from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES
+from sybline.api.engines.nghttp2.timers import CoarseTimers
+
+
+class MethodRoute(NamedTuple):
+    """The handler of a method. It returns the response of a unary method, and None for a stream."""
+
+    handle: Callable[[None, Any], Awaitable[bytes | None]]
+    window_bytes: int  # The window of a call once its handler reads.
+
+
+class _CallDetails(NamedTuple):
+    method: str
+    invocation_metadata: tuple[()] = ()
+
+
+class Shared:
+    """The state of a port."""
+
+    def __init__(self, listener: Listener) -> None:
+        self.listener = listener
+        self.loop = asyncio.get_running_loop()
+        self.timers = CoarseTimers()
+        self.decompressor = Decompressor(listener.request_bytes_max)
+        self.calls: set[object] = set()  # A call counts until its stream is closed and its handler has ended.
+        self._routes: dict[bytes, MethodRoute] = {}
+        self._flushes: list[Callable[[], None]] = []
+
+    def find_route(self, path: bytes) -> MethodRoute:
+        """Return the route of a method.
+
+        Raises:
+            StatusError: no service has it.
+        """
+        route = self._routes.get(path)
+        if route is None:
+            route = self._routes[path] = self._build_route(path)
+        return route
+
+    def _build_route(self, path: bytes) -> MethodRoute:
+        listener = self.listener
+        details: Any = _CallDetails(path.decode(errors="replace"))
+        for service in (*listener.services, listener.open_services):
+            handler: Any = service.service(details)
+            if handler is not None:
+                window_bytes = INITIAL_WINDOW_BYTES if service is listener.open_services else listener.unread_bytes
+                return MethodRoute(handler.stream_unary or handler.stream_stream, window_bytes)
+        raise StatusError(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+
+    def flush_soon(self, flush: Callable[[], None]) -> None:
+        """Call `flush` after the callbacks that are ready. One callback of the loop serves all connections."""
+        if not self._flushes:
+            self.loop.call_soon(self._flush)
+        self._flushes.append(flush)
+
+    def _flush(self) -> None:
+        flushes, self._flushes = self._flushes, []
+        for flush in flushes:
+            flush()

@@ -1,0 +1,194 @@
+"""The socket of a connection, with TLS. It keeps one client from holding the event loop for long.
+
+It drives OpenSSL itself, because the loop's TLS transport allocates 256 KiB for each connection and for each read.
+"""
+
+import asyncio
+import contextlib
+import math
+import ssl
+import time
+from typing import Final, Protocol, cast
+
+import structlog
+
+from sybline import limits
+from sybline.tls.grpc_credentials import ALPN_HTTP2
+
+log = structlog.get_logger(__name__)
+
+_RECORD_BYTES: Final = 16 * limits.KIB  # The most plaintext in a TLS record.
+# Input is processed and output encrypted in slices, also because OpenSSL's buffers never shrink.
+_SLICE_BYTES: Final = _RECORD_BYTES
+_TURN_S: Final = 0.005  # After this much work on large reads, the other connections and Raft get their turn.
+_WRITE_BUFFER_BYTES: Final = 64 * limits.KIB  # Responses wait while the client has this much unread.
+_LINGER_S: Final = 1.0  # The time for the client to read the last frames and close its side.
+
+
+class WireEvents(Protocol):
+    """The connection that a wire serves."""
+
+    def on_open(self) -> None:
+        """Start the protocol. With TLS, the handshake is complete."""
+
+    def on_bytes(self, data: bytes) -> None: ...
+
+    def on_writable(self) -> None: ...
+
+    def on_lost(self) -> None: ...
+
+
+class GrpcWire(asyncio.Protocol):
+    """One socket."""
+
+    _transport: asyncio.Transport
+
+    def __init__(self, events: WireEvents, tls: ssl.SSLContext | None) -> None:
+        self._events = events
+        self._loop = asyncio.get_running_loop()
+        self.peer = ""  # The client's address, as gRPC writes it.
+        self.is_blocked = False  # The client is not reading.
+        self._is_open = False
+        self._is_handshaking = tls is not None
+        self._tls: ssl.SSLObject | None = None
+        if tls is not None:
+            self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+            self._tls = tls.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._busy_s = 0.0
+        self._linger: asyncio.TimerHandle | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(_WRITE_BUFFER_BYTES)
+        self._is_open = True
+        host, port, *_ = transport.get_extra_info("peername") or ("unknown", 0)
+        host = host.removeprefix("::ffff:")
+        self.peer = f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"
+        if self._tls is None:
+            self._events.on_open()
+
+    def eof_received(self) -> None:
+        self.abort()  # Otherwise the transport stays open until the client has read everything.
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._is_open = False
+        if self._linger is not None:
+            self._linger.cancel()
+        self._events.on_lost()
+        del self._events  # Without this cycle, the buffers are freed at once.
+
+    # --- reading ---
+    def data_received(self, data: bytes) -> None:
+        if len(data) <= _SLICE_BYTES:
+            self._read(data)
+        elif not self._read_slices(data, 0):
+            self._transport.pause_reading()
+
+    def _read_slices(self, data: bytes, start: int) -> bool:
+        """Return whether all was processed. Otherwise the rest follows in the next turn of the loop."""
+        for at in range(start, len(data), _SLICE_BYTES):
+            if self._busy_s > _TURN_S:
+                self._busy_s = 0.0
+                self._loop.call_soon(self._continue_reading, data, at)
+                return False
+            began_s = time.perf_counter()
+            self._read(data[at : at + _SLICE_BYTES])
+            self._busy_s += time.perf_counter() - began_s
+        return True
+
+    def _continue_reading(self, data: bytes, start: int) -> None:
+        if self._read_slices(data, start) and not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def _read(self, data: bytes) -> None:
+        if not self._is_open:
+            return
+        tls = self._tls
+        if tls is None:
+            self._events.on_bytes(data)
+            return
+        incoming = self._incoming
+        incoming.write(data)
+        try:
+            if self._is_handshaking:
+                self._shake_hands(tls)
+            while incoming.pending and self._is_open:  # Each read takes one record.
+                if plain := tls.read(_RECORD_BYTES):
+                    self._events.on_bytes(plain)
+                else:
+                    self.close()
+        except ssl.SSLWantReadError:
+            self._send_records()
+        except ssl.SSLError as error:
+            log.debug("grpc_tls_failed", client=self.peer, reason=error.reason)
+            self.close()
+
+    def _shake_hands(self, tls: ssl.SSLObject) -> None:
+        tls.do_handshake()
+        self._is_handshaking = False
+        self._send_records()
+        if tls.selected_alpn_protocol() == ALPN_HTTP2:
+            self._events.on_open()
+        else:
+            log.debug("grpc_tls_failed", client=self.peer, reason="the client does not offer h2 by ALPN")
+            self.close()
+
+    # --- writing ---
+    def write(self, data: bytearray) -> None:
+        """Write without a bound. The caller checks `is_blocked`."""
+        if not self._is_open or self._transport.is_closing():
+            return
+        tls = self._tls
+        if tls is None:
+            self._transport.write(data)
+        elif len(data) <= _SLICE_BYTES:
+            tls.write(data)
+            self._transport.write(self._outgoing.read())
+        else:
+            view, records = memoryview(data), []
+            for at in range(0, len(data), _SLICE_BYTES):
+                tls.write(view[at : at + _SLICE_BYTES])
+                records.append(self._outgoing.read())
+            self._transport.writelines(records)
+
+    def _send_records(self) -> None:
+        """Send what TLS itself has produced: a handshake message or an alert."""
+        if self._outgoing.pending and not self._transport.is_closing():
+            self._transport.write(self._outgoing.read())
+
+    def pause_writing(self) -> None:
+        self.is_blocked = True
+
+    def resume_writing(self) -> None:
+        self.is_blocked = False
+        self._events.on_writable()
+
+    # --- closing ---
+    def close(self) -> None:
+        """Send what was written, and discard further input until the client closes, too.
+
+        Closing a socket with unread input would reset it, and the client could lose the last responses.
+        """
+        if not self._is_open:
+            return
+        self._is_open = False
+        self._linger = self._loop.call_later(_LINGER_S, self._end_linger, math.inf)
+        if self._tls is not None:
+            with contextlib.suppress(ssl.SSLError):  # It cannot complete without the client's close_notify.
+                self._tls.unwrap()
+            self._send_records()
+        if not self._transport.is_closing():
+            with contextlib.suppress(OSError):  # The client has gone.
+                self._transport.write_eof()
+
+    def _end_linger(self, earlier_bytes: float) -> None:
+        unsent_bytes = self._transport.get_write_buffer_size()
+        if 0 < unsent_bytes < earlier_bytes:  # A slow client is still reading.
+            self._linger = self._loop.call_later(_LINGER_S, self._end_linger, unsent_bytes)
+        else:
+            self._transport.abort()
+
+    def abort(self) -> None:
+        """Close the socket now."""
+        self._is_open = False
+        self._transport.abort()

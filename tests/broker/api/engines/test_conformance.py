@@ -1,0 +1,303 @@
+"""Both engines behave alike on the wire. Expected values are from gRPC's PROTOCOL-HTTP2.md and RFC 9113."""
+
+import asyncio
+import gzip
+import ssl
+import zlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from sybline import limits
+from sybline.state_machine.commands import Enqueue
+from sybline.tls.files import Pem
+from sybline.tls.grpc_credentials import GrpcCredentials
+from sybline.v1 import mq_pb2
+from tests.support import raw_http2 as h2
+from tests.support.api_server import Api, serving_api
+from tests.support.certificates import Authority, client_context, server_credentials
+from tests.support.client import Client
+from tests.support.engines import require_nghttp2
+from tests.support.raw_http2 import raw_client
+from tests.support.streams import frame
+from tests.support.waiting import HANG_S, wait_for
+
+pytestmark = pytest.mark.slow
+
+IS_LEADER, SUBMIT = "/MQ.MQEndpoints/IsLeaderNode", "/MQ.MQEndpoints/SubmitMessage"
+CHECK, WATCH = "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"
+PUBLISH = "/sybline.v1.Streams/Publish"
+OK, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNAUTHENTICATED = "0", "3", "8", "12", "16"
+MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
+
+
+@pytest.fixture(params=["nghttp2", "grpcio"])
+def engine(request: pytest.FixtureRequest) -> str:
+    if request.param == "nghttp2":
+        require_nghttp2()
+    return str(request.param)
+
+
+@pytest.fixture
+async def api(engine: str) -> AsyncIterator[Api]:
+    async with serving_api(engine=engine) as serving:
+        assert serving.server.engine.name == engine
+        yield serving
+
+
+def submit(body: bytes) -> bytes:
+    return mq_pb2.MessageInfo(routingKey="q", data=body).SerializeToString()
+
+
+# --- calls ---
+async def test_a_response_has_headers_a_message_and_trailers(api: Api) -> None:
+    async with raw_client(api.server.port) as raw:
+        assert raw.settings[MAX_CONCURRENT_STREAMS] == limits.CALLS_PER_CONNECTION_MAX
+        assert raw.settings[MAX_HEADER_LIST_SIZE] == limits.REFUSED_METADATA_BYTES_MAX
+        raw.send(h2.call(1, IS_LEADER, more=[("grpc-accept-encoding", "gzip")]))
+        assert await raw.status(1) == OK
+        assert raw.bodies[1] == h2.message(b"\x08\x01")
+        assert (raw.fields[1][":status"], raw.fields[1]["content-type"]) == ("200", "application/grpc")
+
+
+@pytest.mark.usefixtures("queue")
+async def test_a_request_may_be_split_anywhere(api: Api, client: Client) -> None:
+    async with raw_client(api.server.port) as raw:
+        raw.send(h2.headers(1, SUBMIT, client.metadata))
+        for byte in h2.message(submit(b"split")):
+            raw.send(h2.data(1, bytes((byte,)), ends=False))
+            await asyncio.sleep(0)
+        raw.send(h2.data(1, b""))
+        assert await raw.status(1) == OK
+    assert [body for _, body in await client.fetch("q")] == [b"split"]
+
+
+async def test_a_rejected_call_gets_its_status_and_is_then_told_to_stop_sending(api: Api) -> None:
+    async with raw_client(api.server.port) as raw:
+        raw.send(h2.headers(1, SUBMIT))
+        await raw.until(lambda: 1 in raw.resets)
+        assert (raw.fields[1]["grpc-status"], raw.resets[1]) == (UNAUTHENTICATED, h2.NO_ERROR)
+
+
+async def test_bad_calls_fail_and_their_connection_goes_on(api: Api, client: Client) -> None:
+    async with raw_client(api.server.port) as raw:
+        raw.send(
+            h2.call(1, "/nobody/Serves"),
+            h2.call(3, CHECK, b"\x0a\xff"),
+            h2.call(5, IS_LEADER, more=[("a", "x" * 40_000), ("b", "x" * 40_000)]),
+            h2.call(7, IS_LEADER, more=[("grpc-encoding", "brotli")]),
+            h2.call(9, IS_LEADER, more=[(":method", "GET")]),
+            h2.headers(11, SUBMIT, client.metadata) + h2.data(11, h2.message(b"truncated")[:-1]),
+            h2.call(13, IS_LEADER),
+        )
+        statuses = [await raw.status(stream) for stream in range(1, 15, 2)]
+    assert statuses[:3] == [UNIMPLEMENTED, INVALID_ARGUMENT, RESOURCE_EXHAUSTED]
+    assert OK not in statuses[3:6]
+    assert statuses[6] == OK
+
+
+async def test_a_request_above_what_is_read_exhausts_a_resource(api: Api, client: Client) -> None:
+    with pytest.raises(grpc.aio.AioRpcError) as error:
+        await client.publish("q", bytes(api.parts.read_bytes_max))
+    assert error.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+
+
+async def test_an_error_text_keeps_every_character(client: Client) -> None:
+    with pytest.raises(grpc.aio.AioRpcError) as error:
+        await client.publish("größe%20", b"x")
+    assert "größe%20" in (error.value.details() or "")
+
+
+async def test_a_stream_ends_at_its_deadline_even_if_the_client_does_not_cancel_it(api: Api) -> None:
+    async with raw_client(api.server.port) as raw:
+        raw.send(h2.call(1, WATCH, more=[("grpc-timeout", "200m")]), h2.call(3, WATCH, more=[("grpc-timeout", "1H")]))
+        assert await raw.status(1) != OK
+        raw.send(h2.call(5, IS_LEADER))
+        assert await raw.status(5) == OK
+        assert "grpc-status" not in raw.fields[3]
+
+
+@pytest.mark.usefixtures("queue")
+@pytest.mark.parametrize("by_reset", [True, False])
+async def test_a_handler_is_cancelled_when_its_client_leaves(api: Api, client: Client, by_reset: bool) -> None:
+    api.log.released.clear()
+    async with raw_client(api.server.port) as raw:
+        raw.send(h2.call(1, SUBMIT, submit(b"x"), client.metadata))
+        await wait_for(lambda: isinstance(api.log.proposed[-1], Enqueue), what="the proposal")
+        raw.send(h2.reset(1)) if by_reset else raw.writer.close()
+        await wait_for(lambda: api.metrics.handled[SUBMIT, "CANCELLED"], what="the cancellation")
+
+
+async def test_calls_above_the_limit_of_the_member_are_rejected(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", 2)
+    async with serving_api(engine=engine) as api, raw_client(api.server.port) as raw:
+        raw.send(h2.call(1, WATCH), h2.call(3, WATCH))
+        await raw.until(lambda: raw.bodies[1] and raw.bodies[3])
+        raw.send(h2.call(5, IS_LEADER))
+        assert await raw.status(5) == RESOURCE_EXHAUSTED
+
+
+# --- compression ---
+@pytest.mark.usefixtures("queue")
+@pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
+async def test_compressed_requests_are_accepted(client: Client, compression: grpc.Compression) -> None:
+    for body in (b"small" * 100, b"".join(b"%d" % each for each in range(300_000))):
+        call = client.channel.unary_unary(SUBMIT)
+        await call(submit(body), metadata=client.metadata, compression=compression, timeout=HANG_S)
+        assert [each for _, each in await client.fetch("q")] == [body]
+
+
+@pytest.mark.usefixtures("queue")
+async def test_a_request_that_is_damaged_or_expands_too_far_is_not_served(api: Api, client: Client) -> None:
+    bomb = zlib.compress(submit(bytes(api.parts.read_bytes_max)))
+    async with raw_client(api.server.port) as raw:
+        for stream, encoding, request in ((1, "deflate", bomb), (3, "gzip", gzip.compress(submit(b"x"))[:-9])):
+            raw.send(h2.headers(stream, SUBMIT, [*client.metadata, ("grpc-encoding", encoding)]))
+            raw.send(h2.data(stream, h2.message(request, flag=1)))
+            assert await raw.status(stream) != OK
+    assert await client.fetch("q") == []
+
+
+# --- backpressure ---
+@pytest.mark.usefixtures("queue")
+async def test_a_stream_that_is_not_read_gets_no_credit_and_blocks_no_other(api: Api, client: Client) -> None:
+    frames = b"".join(h2.message(frame(n, bytes(10_000)).SerializeToString()) for n in range(1, 500))
+    api.log.released.clear()
+    async with raw_client(api.server.port) as raw:
+        raw.send(h2.headers(1, PUBLISH, client.metadata))
+        window, sent, other, quiet = raw.settings.get(INITIAL_WINDOW_SIZE, h2.WINDOW_BYTES), 0, 1, 0
+        while quiet < 5:
+            size = min(window + raw.windows[1], h2.WINDOW_BYTES + raw.windows[0] - 3 * other - 99, len(frames)) - sent
+            quiet = 0 if size > 0 else quiet + 1
+            if size > 0:
+                raw.send(h2.data(1, frames[sent : sent + size], ends=False))
+                sent += size
+            other += 2
+            raw.send(h2.call(other, CHECK))
+            assert await raw.status(other) == OK
+        # grpcio grants a further window beyond what it has buffered when the handler last read.
+        assert sent <= 2 * limits.UNREAD_BYTES + (limits.FRAMES_IN_HAND_MAX + 4) * 10_100
+        credit = raw.windows[1]
+        api.log.released.set()
+        await raw.until(lambda: raw.bodies[1] and (raw.windows[1] > credit or sent < window + credit))
+
+
+async def test_a_response_waits_for_the_window_of_its_stream(api: Api) -> None:
+    async with raw_client(api.server.port, window=3) as raw:
+        raw.send(h2.call(1, IS_LEADER), h2.call(3, IS_LEADER), h2.window_update(3, 100))
+        assert await raw.status(3) == OK
+        await raw.until(lambda: raw.bodies[1])
+        assert (len(raw.bodies[1]), "grpc-status" in raw.fields[1]) == (3, False)
+        raw.send(h2.window_update(1, 100))
+        assert await raw.status(1) == OK
+        assert raw.bodies[1] == raw.bodies[3]
+
+
+# --- connections ---
+async def test_a_client_that_pings_too_often_is_told_so_and_disconnected(api: Api) -> None:
+    async with raw_client(api.server.port) as raw:
+        for number in range(6):  # Pings are free while responses flow.
+            raw.send(h2.call(2 * number + 1, CHECK))
+            await raw.status(2 * number + 1)
+            raw.send(h2.ping(number.to_bytes(8)))
+        await raw.until(lambda: len(raw.ping_acks) == 6)
+        assert (raw.ping_acks, raw.goaways) == ([number.to_bytes(8) for number in range(6)], [])
+        raw.send(h2.ping() * 4)
+        await raw.until_closed()
+        assert (raw.goaways[0].error_code, raw.goaways[0].additional_data) == (h2.ENHANCE_YOUR_CALM, b"too_many_pings")
+
+
+async def test_a_silent_client_is_pinged_and_kept_while_it_answers(
+    engine: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "GRPC_KEEPALIVE_S", 0.05)
+    async with serving_api(engine=engine) as api, raw_client(api.server.port) as raw:
+        for _ in range(2):
+            await raw.until(lambda: raw.pings)
+            raw.send(h2.ping(raw.pings.pop(), is_ack=True))
+
+
+@pytest.mark.parametrize("greets", [True, False])
+async def test_a_client_that_stays_silent_is_disconnected(
+    engine: str, monkeypatch: pytest.MonkeyPatch, greets: bool
+) -> None:
+    for name in ("GRPC_KEEPALIVE_S", "GRPC_PING_TIMEOUT_S") if greets else ("GRPC_HANDSHAKE_S",):
+        monkeypatch.setattr(limits, name, 0.1)
+    async with serving_api(engine=engine) as api, raw_client(api.server.port, greets=False) as raw:
+        if greets:
+            raw.send(h2.PREFACE, h2.settings())
+        async with asyncio.timeout(25):  # Below the defaults.
+            await raw.until_closed()
+
+
+async def test_connections_above_the_limit_are_closed(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", 1)
+    async with serving_api(engine=engine) as api, raw_client(api.server.port) as first:
+        async with raw_client(api.server.port, greets=False) as second:
+            await second.until_closed()
+            assert not second.settings
+        first.send(h2.call(1, IS_LEADER))
+        assert await first.status(1) == OK
+
+
+@pytest.mark.parametrize("by_age", [True, False])
+async def test_goaway_lets_the_calls_finish_that_were_on_their_way(engine: str, by_age: bool) -> None:
+    async with serving_api(engine=engine, connection_age_s=0.3 if by_age else 300) as api:
+        async with raw_client(api.server.port) as raw:
+            raw.send(h2.headers(1, IS_LEADER))
+            await wait_for(lambda: api.metrics.started[IS_LEADER], what="the call")
+            draining = asyncio.create_task(asyncio.sleep(0) if by_age else api.server.drain(HANG_S))
+            await raw.until(lambda: raw.goaways and raw.pings)
+            raw.send(h2.call(3, IS_LEADER) if by_age else b"", h2.ping(raw.pings[-1], is_ack=True))
+            await raw.until(lambda: len(raw.goaways) == 2)
+            raw.send(h2.data(1, h2.message(b"")))
+            await raw.until_closed()
+        await draining
+    last = 3 if by_age else 1
+    assert [(each.last_stream_id, each.error_code) for each in raw.goaways] == [(h2.LAST_STREAM, 0), (last, 0)]
+    assert raw.fields[1]["grpc-status"] == raw.fields[last]["grpc-status"] == OK
+
+
+# --- TLS ---
+async def is_served(port: int, context: ssl.SSLContext, protocols: tuple[str, ...] = ("http/1.1", "h2")) -> bool:
+    context.set_alpn_protocols(protocols)
+    try:
+        async with raw_client(port, tls=context, greets=False) as raw:
+            raw.send(h2.PREFACE, h2.settings(), h2.call(1, IS_LEADER))
+            await raw.until(lambda: raw.is_closed or "grpc-status" in raw.fields[1])
+            return raw.fields[1].get("grpc-status") == OK
+    except (ssl.SSLError, ConnectionError):
+        return False
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_mutual_tls_needs_a_trusted_certificate_and_h2(
+    engine: str, tmp_path: Path, version: ssl.TLSVersion
+) -> None:
+    ca = Authority()
+    async with serving_api(engine=engine, credentials=server_credentials(ca.issue(), ca, is_mutual=True)) as api:
+        port, own = api.server.port, ca.issue(identity="")
+        assert await is_served(port, client_context(tmp_path, ca, pair=own, version=version))
+        assert not await is_served(port, client_context(tmp_path, ca, version=version))
+        assert not await is_served(port, client_context(tmp_path, ca, pair=Authority().issue(), version=version))
+        assert not await is_served(port, client_context(tmp_path, ca, pair=own, version=version), ("http/1.1",))
+        assert not await is_served(port, client_context(tmp_path, ca, pair=own, version=version), ())
+
+
+async def test_new_connections_get_new_material_and_open_ones_go_on(engine: str, tmp_path: Path) -> None:
+    old, new = Authority(), Authority()
+    pems = [Pem((pair := ca.issue()).certificate, pair.key, ca.pem, ca.pem) for ca in (old, new)]
+    credentials = GrpcCredentials(lambda: pems[0], require_client_certificate=True)
+    earlier = client_context(tmp_path, old, new, pair=old.issue())
+    earlier.set_alpn_protocols(["h2"])
+    async with (
+        serving_api(engine=engine, credentials=credentials) as api,
+        raw_client(api.server.port, tls=earlier) as raw,
+    ):
+        del pems[0]
+        assert await is_served(api.server.port, client_context(tmp_path, new, pair=new.issue()))
+        assert not await is_served(api.server.port, earlier)
+        raw.send(h2.call(1, IS_LEADER))
+        assert await raw.status(1) == OK

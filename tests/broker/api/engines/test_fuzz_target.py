@@ -1,0 +1,17 @@
+"""The target of `make fuzz-grpc` passes with its seeds, and they reach what they are meant to."""
+
+import importlib
+
+import pytest
+
+from tests.support.engines import require_nghttp2
+
+
+@pytest.mark.slow
+def test_the_seeds_pass_and_reach_deliveries_reflection_and_goaway() -> None:
+    require_nghttp2()
+    target = importlib.import_module("tests.grpc_fuzz.connection_target")  # Its import needs the library.
+    received = [b"".join(target.check(seed)) for seed in target.list_seeds()]
+    assert [b"body" in each for each in received[:2]] == [True, True]
+    for text in (bytes(10_000), b"sybline.v1.Streams", b"goodbye!"):
+        assert any(text in each for each in received), text

@@ -1,0 +1,145 @@
+"""What only the nghttp2 engine has: its selection, its edge to the library, and reading without a task."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+
+import grpc
+import pytest
+from structlog.testing import capture_logs
+
+from sybline.api.engines.interface import EngineUnavailableError
+from sybline.api.engines.nghttp2 import library
+from sybline.api.engines.selection import select_engine
+from tests.support import raw_http2 as h2
+from tests.support.api_server import Api
+from tests.support.engines import require_nghttp2
+from tests.support.raw_http2 import raw_client
+from tests.support.waiting import wait_for
+
+PATH = "/test/Method"
+
+
+@contextlib.asynccontextmanager
+async def serving(api: Api, serve: Callable[[Any], Awaitable[None]]) -> AsyncIterator[int]:
+    """Serve one streaming method, and yield the port."""
+    require_nghttp2()
+    engine, _ = select_engine("nghttp2")
+    handler = grpc.stream_stream_rpc_method_handler(lambda _, context: serve(context))
+    service = grpc.method_handlers_generic_handler("test", {"Method": handler})
+    try:
+        yield await engine.start(replace(api.server.build_listener(), port=0, services=[service]))
+    finally:
+        await engine.stop(0.0)
+        await engine.wait_stopped()
+
+
+async def echo(context: Any) -> None:
+    await context.read_each(lambda request: context.try_write(request) and request != b"stop")
+
+
+# --- selection ---
+@pytest.mark.parametrize(("file", "reason"), [("libnothing.so.0", "cannot be loaded"), (None, "lacks the fix for CVE")])
+def test_without_a_safe_library_auto_falls_back_and_nghttp2_is_an_error(
+    monkeypatch: pytest.MonkeyPatch, file: str | None, reason: str
+) -> None:
+    monkeypatch.setattr(library, "FILE_NAME", file)  # None is the interpreter, which lacks every function.
+    monkeypatch.setattr("sybline.api.engines.selection.load_library", library.load_library.__wrapped__)
+    engine, because = select_engine("auto")
+    assert engine.name == "grpcio"
+    assert reason in because
+    with pytest.raises(EngineUnavailableError, match=f"grpc.engine is nghttp2, but .*{reason}.*; install libnghttp2"):
+        select_engine("nghttp2")
+
+
+def test_auto_takes_nghttp2_where_it_can_run() -> None:
+    require_nghttp2()
+    engine, because = select_engine("auto")
+    assert (engine.name, because) == ("nghttp2", "")
+
+
+# --- bugs ---
+@pytest.mark.parametrize("callback", ["start", "on_data", "on_half_close", "fill"])
+async def test_an_exception_in_a_callback_of_the_library_ends_only_its_connection(api: Api, callback: str) -> None:
+    async with serving(api, echo) as port, raw_client(port) as raw, raw_client(port) as other:
+        with capture_logs() as logs, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(f"sybline.api.engines.nghttp2.stream.Stream.{callback}", lambda *_: 1 / 0)
+            raw.send(h2.call(1, PATH))
+            await raw.until_closed()
+        assert [(each["event"], type(each["exc_info"])) for each in logs] == [
+            ("grpc_connection_failed", ZeroDivisionError)
+        ]
+        other.send(h2.call(1, PATH))
+        assert await other.status(1) == "0"
+
+
+async def test_a_context_that_outlives_its_connection_does_not_reach_the_library(api: Api) -> None:
+    contexts, done = [], []
+
+    async def keep(context: Any) -> None:
+        context.add_done_callback(done.append)
+        contexts.append(context)
+        await asyncio.Event().wait()
+
+    async with serving(api, keep) as port:
+        async with raw_client(port) as raw:
+            raw.send(h2.headers(1, PATH), h2.data(1, h2.message(bytes(40_000)), ends=False), h2.ping())
+            await raw.until(lambda: raw.ping_acks)
+        await wait_for(lambda: done, what="the end of the call")
+    (context,) = contexts
+    assert (await context.read(), await context.read()) == (bytes(40_000), grpc.aio.EOF)
+    assert not context.try_write(b"")
+    with pytest.raises(grpc.aio.InternalError):
+        await context.write(b"")
+    with pytest.raises(grpc.aio.AbortError):
+        await context.abort(grpc.StatusCode.ABORTED)
+    with pytest.raises(AttributeError):
+        context._owner.session.submit_data(1)
+
+
+async def test_an_exception_while_a_request_is_taken_fails_only_its_call(api: Api) -> None:
+    async def divide(context: Any) -> None:
+        await context.read_each(lambda request: context.try_write(b"%d" % (1 // len(request))))
+
+    async with serving(api, divide) as port, raw_client(port) as raw:
+        raw.send(h2.headers(1, PATH), h2.data(1, h2.message(b"x"), ends=False))
+        await raw.until(lambda: raw.bodies[1])
+        with capture_logs() as logs:
+            raw.send(h2.data(1, h2.message(b""), ends=False), h2.call(3, PATH, b"x"))
+            assert (await raw.status(1), await raw.status(3)) == ("13", "0")
+        assert [each["event"] for each in logs] == ["grpc_handler_failed"]
+
+
+# --- reading and writing ---
+async def test_requests_are_taken_in_order_until_the_handler_stops(api: Api) -> None:
+    async with serving(api, echo) as port, raw_client(port) as raw:
+        raw.send(h2.headers(1, PATH), h2.data(1, h2.message(b"a") + h2.message(b"bb")[:6], ends=False))
+        await raw.until(lambda: raw.bodies[1])
+        raw.send(h2.data(1, b"b" + h2.message(b"stop") + h2.message(b"unread"), ends=False))
+        assert await raw.status(1) == "0"
+        assert raw.bodies[1] == b"".join(map(h2.message, (b"a", b"bb", b"stop")))
+
+
+async def test_the_ack_of_a_ping_waits_only_after_small_responses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving(api, echo) as port, raw_client(port) as raw:
+        monkeypatch.setattr("sybline.api.engines.nghttp2.connection._PING_ACK_DELAY_S", 3_600)
+        raw.send(h2.ping(b"when new"), h2.call(1, PATH))
+        await raw.status(1)
+        raw.send(h2.ping(b"is later"), h2.call(3, PATH))
+        await raw.status(3)
+        assert raw.ping_acks == [b"when new"]
+        raw.send(h2.call(5, PATH, bytes(20_000)))
+        await raw.until(lambda: raw.ping_acks == [b"when new", b"is later"])
+
+
+@pytest.mark.parametrize(
+    ("field", "http_status"),
+    [((":method", "GET"), "405"), (("content-type", "text/plain"), "415"), (("grpc-timeout", "soon"), "200")],
+)
+async def test_a_request_that_is_not_grpc_is_told_why(api: Api, field: tuple[str, str], http_status: str) -> None:
+    async with serving(api, echo) as port, raw_client(port) as raw:
+        raw.send(h2.call(1, PATH, more=[field]))
+        assert (await raw.status(1), raw.fields[1][":status"]) == ("13", http_status)
+        assert field[0].strip(":").replace("content-", "") in raw.fields[1]["grpc-message"]
