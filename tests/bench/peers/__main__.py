@@ -4,6 +4,7 @@
 
 Each broker gets three members on this machine, one broker after the other, and the same work from its own clients.
 `sybline-amqp` is Sybline's AMQP listener with the client code that RabbitMQ gets.
+TESTS_GRPC_ENGINE selects the gRPC engine of this tree's members.
 Peers and the Python of Sybline's image are installed into build/peers. What cannot be installed is named and left out.
 The exit status is 1 if a measurement failed or the time ran out.
 """
@@ -95,13 +96,16 @@ class Run:
                     scenarios = await self._on_new_cluster(make(), scenarios)
 
     async def _on_new_cluster(self, broker: Broker, scenarios: list[Scenario]) -> list[Scenario]:
-        """Start a cluster, measure until a scenario spoils it, remove it, and return the remaining scenarios."""
+        """Start a cluster, measure until a scenario spoils it or needs another, and return the remaining ones."""
         directory = self._setup.directory / "data"
         directory.mkdir()
+        has_tls = scenarios[0].has_tls
         try:
-            await broker.start(directory)
+            await broker.start(directory, self._setup.tls if has_tls else None)
             tell(await _pids(broker))
             for number, scenario in enumerate(scenarios, 1):
+                if scenario.has_tls != has_tls:
+                    return scenarios[number - 1 :]
                 if not await self._measure(broker, scenario) or scenario.spoils_cluster:
                     return scenarios[number:]
         except Exception as error:  # of any client; the other brokers go on
@@ -133,12 +137,13 @@ async def _pids(broker: Broker) -> str:
     return f"pids, the leader first: {' '.join(str(member.pid) for member in await broker.members())}"
 
 
-async def hold(broker: Broker, setup: Setup) -> None:
+async def hold(broker: Broker, setup: Setup, *, has_tls: bool) -> None:
     """Run a cluster until Ctrl-C, and print what a profiler and the load program need."""
     try:
-        await broker.start(setup.directory)
+        await broker.start(setup.directory, setup.tls if has_tls else None)
         say(await _pids(broker))
-        say(shlex.join(await fleet.command(broker, setup.go_program("fleet"))))
+        command = await fleet.command(broker, setup.go_program("fleet"))
+        say(shlex.join([*command, *fleet.tls_flags(setup, has_tls=has_tls)]))
         await asyncio.Event().wait()
     finally:
         broker.stop()
@@ -151,7 +156,8 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     makes = install({name for part in plan if part.scenarios for name in part.brokers}, python, arguments.release)
     setup = Setup(directory, _installed(installing.build_go_programs, "Go clients"), arguments.seconds)
     if arguments.hold:
-        await hold(next(iter(makes.values()))(), setup)
+        name, make = next(iter(makes.items()))
+        await hold(make(), setup, has_tls=plans.scenarios_of(plan, name, 1)[0].has_tls)
     command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
     where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}."

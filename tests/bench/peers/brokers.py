@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from sybline.tls.files import TlsFiles
 from tests.bench.peers.table import Kind
 
 MEMBERS = 3
@@ -51,8 +52,11 @@ class Broker(Protocol):
     user: str
     password: str
 
-    async def start(self, directory: Path) -> None:
-        """Start all members with their data in `directory`; return once they serve."""
+    async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
+        """Start all members with their data in `directory`; return once they serve.
+
+        With `tls`, only the load of a fleet can use them.
+        """
 
     def stop(self) -> None:
         """End all members."""

@@ -42,6 +42,11 @@ async def command(broker: Broker, program: Path) -> list[str]:
     return [str(program), f"-protocol={broker.protocol}", f"-addresses={addresses}", *login]
 
 
+def tls_flags(setup: Setup, *, has_tls: bool) -> list[str]:
+    """Return the flags of the load program for a cluster with or without TLS."""
+    return [f"-ca={setup.tls.ca}"] if has_tls else []
+
+
 async def _run(broker: Broker, setup: Setup, seconds: float, *flags: str) -> tuple[dict[str, float], dict[str, Mark]]:
     """Return the figures of the load program, and the counters at each of its marks.
 
@@ -113,7 +118,7 @@ def _scenario_values(broker: Broker, name: str, figures: Mapping[str, float], ro
     return {row: figures[key] for key, row in rows.items() if key in figures}
 
 
-def _flow(name: str, title: str, *flags: str, rate: int = 0) -> Scenario:
+def _flow(name: str, title: str, *flags: str, rate: int = 0, has_tls: bool = False) -> Scenario:
     if rate:
         rows = {
             "received_p50_ms": Row(f"{title}: publish to receive, p50", "ms", FLEET),
@@ -125,10 +130,11 @@ def _flow(name: str, title: str, *flags: str, rate: int = 0) -> Scenario:
     rows["entries"] = Row(f"{title}: log entries", "", COST)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        counted, marks = await _run(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags)
+        tls = tls_flags(setup, has_tls=has_tls)
+        counted, marks = await _run(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags, *tls)
         return _scenario_values(broker, name, flow_figures(counted, marks["flow"], marks["end"]), rows)
 
-    return Scenario(name, tuple(rows.values()), measure)
+    return Scenario(name, tuple(rows.values()), measure, has_tls=has_tls)
 
 
 def _idle(name: str, consumers: int) -> Scenario:
@@ -180,5 +186,7 @@ FLOWS = (
     _flow("fleet-20", "20 queues", "-queues=20"),
     _flow("fleet-20-prefetch-1", "20 queues, prefetch 1", "-queues=20", "-prefetch=1"),
     _flow("fleet-20-unary", "20 queues, `SubmitMessage`", "-queues=20", "-unary"),
+    _flow("fleet-1-tls", "1 queue, TLS", has_tls=True),
+    _flow("fleet-1-unary-tls", "1 queue, `SubmitMessage`, TLS", "-unary", has_tls=True),
 )
 MANY_CONSUMERS = (_failover("failover", FAILOVER_CONSUMERS), _idle("consumers", IDLE_CONSUMERS))

@@ -10,6 +10,7 @@ from nats.errors import Error as NatsError
 from nats.js import JetStreamContext
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StorageType
 
+from sybline.tls.files import TlsFiles
 from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Processes, Program, listens
 from tests.bench.peers.installing import NATS_SERVER
 from tests.bench.peers.table import Kind
@@ -43,7 +44,7 @@ class JetStream:
         self._subscribing = asyncio.Lock()  # the first subscription makes the consumer that all others share
         self._ports: dict[str, int] = {}  # by the server's name
 
-    async def start(self, directory: Path) -> None:
+    async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
         peer_ports = [free_port() for _ in range(MEMBERS)]
         for number, peer_port in enumerate(peer_ports, 1):
             name, port = f"n{number}", free_port()
@@ -56,6 +57,10 @@ class JetStream:
                 peer_port=peer_port,
                 routes=", ".join(f'"nats://127.0.0.1:{each}"' for each in peer_ports),
             )
+            if tls is not None:  # Each client chooses.
+                configuration += (
+                    f'tls {{ cert_file: "{tls.certificate}", key_file: "{tls.key}" }}\nallow_non_tls: true\n'
+                )
             (directory / f"{name}.conf").write_text(configuration)
             self._processes.start([self._server, "-c", directory / f"{name}.conf"], directory / f"{name}.log")
         await wait_until(self._serves, what=f"{self.title} serves", deadline_s=START_S, poll_s=0.2)

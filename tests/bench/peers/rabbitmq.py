@@ -5,6 +5,7 @@ from pathlib import Path
 import aio_pika
 from aio_pika.exceptions import AMQPError
 
+from sybline.tls.files import TlsFiles
 from tests.bench.peers.amqp_clients import AmqpClients
 from tests.bench.peers.brokers import MEMBERS, Node
 from tests.bench.peers.installing import RABBITMQ
@@ -26,8 +27,8 @@ class RabbitMQ(AmqpClients):
     def __init__(self, installed: Path) -> None:
         self._nodes = RabbitMQNodes(installed, MEMBERS)
 
-    async def start(self, directory: Path) -> None:
-        self._nodes.start_all(directory)
+    async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
+        self._nodes.start_all(directory, tls)
         await wait_until(self._serves, what="RabbitMQ serves", deadline_s=START_S, poll_s=0.5)
 
     async def _serves(self) -> bool:
@@ -52,7 +53,8 @@ class RabbitMQ(AmqpClients):
 
     async def members(self) -> list[Node]:
         nodes = self.pids()[1:]  # epmd was started first
-        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(self._nodes.ports, nodes, strict=True)]
+        ports = self._nodes.tls_ports or self._nodes.ports
+        return [Node(f"127.0.0.1:{port}", pid) for port, pid in zip(ports, nodes, strict=True)]
 
     async def log_index(self) -> float | None:
         return None

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from sybline.tls.files import TlsFiles
 from tests.bench.peers.brokers import Processes, listens
 from tests.support.ports import free_port
 
@@ -12,6 +13,13 @@ log.console = true
 log.console.level = warning
 cluster_formation.peer_discovery_backend = classic_config
 cluster_formation.target_cluster_size_hint = {size}
+"""
+TLS = """
+listeners.ssl.1 = 127.0.0.1:{port}
+ssl_options.certfile = {files.certificate}
+ssl_options.keyfile = {files.key}
+ssl_options.verify = verify_none
+ssl_options.fail_if_no_peer_cert = false
 """
 
 
@@ -24,8 +32,9 @@ class RabbitMQNodes(Processes):
         self._bin = installed / "bin"
         self._names = [f"m{number}" for number in range(1, size + 1)]
         self.ports: list[int] = []
+        self.tls_ports: list[int] = []
 
-    def start_all(self, directory: Path) -> None:
+    def start_all(self, directory: Path, tls: TlsFiles | None = None) -> None:
         """Start the processes with their data in `directory`; nothing is waited for."""
         cookie = directory / ".erlang.cookie"
         cookie.write_text("bench")
@@ -39,7 +48,7 @@ class RabbitMQNodes(Processes):
         }
         self.start([self._bin / "epmd"], directory / "epmd.log", environment)
         for name in self._names:
-            self._start_node(name, directory, environment)
+            self._start_node(name, directory, environment, tls)
 
     def all_listen(self) -> bool:
         """Return whether all nodes accept connections.
@@ -48,16 +57,20 @@ class RabbitMQNodes(Processes):
             RuntimeError: a process has ended.
         """
         self.check()
-        return all(map(listens, self.ports))
+        return all(map(listens, self.ports + self.tls_ports))
 
-    def _start_node(self, name: str, directory: Path, environment: dict[str, str]) -> None:
+    def _start_node(self, name: str, directory: Path, environment: dict[str, str], tls: TlsFiles | None) -> None:
         port = free_port()
         self.ports.append(port)
         nodes = "".join(
             f"cluster_formation.classic_config.nodes.{number} = {each}@localhost\n"
             for number, each in enumerate(self._names, 1)
         )
-        (directory / f"{name}.conf").write_text(CONFIGURATION.format(port=port, size=len(self._names)) + nodes)
+        configuration = CONFIGURATION.format(port=port, size=len(self._names)) + nodes
+        if tls is not None:
+            self.tls_ports.append(free_port())
+            configuration += TLS.format(port=self.tls_ports[-1], files=tls)
+        (directory / f"{name}.conf").write_text(configuration)
         settings = {
             "RABBITMQ_NODENAME": f"{name}@localhost",
             "RABBITMQ_CONFIG_FILE": str(directory / f"{name}.conf"),

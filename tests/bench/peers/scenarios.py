@@ -4,11 +4,14 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
+from sybline.tls.files import TlsFiles
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.figures import FIGURES, Figure
 from tests.bench.peers.table import Row
+from tests.support.certificates import Authority, write_material
 
 LIGHT, BULK = "Light load", "Many messages on one connection"
 PYTHON = "Python clients"  # The manual leaves this table out, because it mostly measures the clients.
@@ -31,6 +34,12 @@ class Setup:
     go_programs: Path | None  # None without Go
     seconds: float | None  # of each measurement; None: the scenario's default
 
+    @cached_property
+    def tls(self) -> TlsFiles:
+        """Return the certificate of all members in scenarios with TLS."""
+        authority = Authority()
+        return write_material(self.directory / "tls", authority.issue(), authority)
+
     def go_program(self, name: str) -> Path:
         """Return a program of `go/`.
 
@@ -50,6 +59,7 @@ class Scenario:
     rows: tuple[Row, ...]
     measure: Callable[[Broker, Setup], Awaitable[Values]]
     spoils_cluster: bool = False  # the next scenario needs a new cluster
+    has_tls: bool = False
 
 
 def _scenario(figure: Figure, *, in_python: bool) -> Scenario:

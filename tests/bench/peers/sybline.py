@@ -6,12 +6,15 @@ from pathlib import Path
 from urllib.parse import quote
 
 import sybline
+from sybline.tls.files import TlsFiles
 from sybline.v1 import mq_pb2
 from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Program, Publisher
 from tests.bench.peers.table import Kind
 from tests.support import releases
+from tests.support.channels import Trust
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
+from tests.support.engines import ENGINE
 
 QUEUE_SIZE = 2_000_000_000
 
@@ -29,8 +32,12 @@ class SyblineMembers:
         self._leader = ""
         self._leader_id = 0
 
-    async def start(self, directory: Path) -> None:
-        self._cluster = Cluster(directory, members=MEMBERS, amqp=self._amqp)
+    async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
+        settings = {} if self._commit else {"SYBLINE_GRPC__ENGINE": ENGINE}
+        if tls is not None:  # This also encrypts the traffic between members, which the other brokers do not.
+            settings |= {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "none", "TLS_CERT_DIR": str(tls.ca.parent)}
+        trust = None if tls is None else Trust(tls.ca.read_bytes())
+        self._cluster = Cluster(directory, members=MEMBERS, settings=settings, trust=trust, amqp=self._amqp)
         source = releases.installed(self._commit).source if self._commit else ROOT
         releases.write_program(directory / "sybline", source, self._python, "-m sybline ")
         for member in self._cluster.members.values():

@@ -17,7 +17,11 @@ const (
 type jetStreamClient struct{}
 
 func openJetStream(address string) (*nats.Conn, jetstream.JetStream, error) {
-	connection, err := nats.Connect("nats://"+address, nats.NoReconnect(), nats.Timeout(callTimeout))
+	options := []nats.Option{nats.NoReconnect(), nats.Timeout(callTimeout)}
+	if secure != nil {
+		options = append(options, nats.Secure(secure))
+	}
+	connection, err := nats.Connect("nats://"+address, options...)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -7,6 +7,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -28,6 +30,7 @@ var (
 	prefetch   = flag.Int("prefetch", 10, "unacked messages per consumer")
 	rate       = flag.Float64("rate", 0, "messages per second, at random times; 0: as many as the consumers take")
 	seconds    = flag.Float64("seconds", 3, "length of each measured phase")
+	ca         = flag.String("ca", "", "a PEM file: connect with TLS, and trust this CA")
 )
 
 const (
@@ -54,11 +57,21 @@ var clients = map[string]func() client{
 
 var scenarios = map[string]func() figures{"flow": flow, "idle": idle, "failover": failover}
 
+var secure *tls.Config // nil without TLS
+
 func main() {
 	flag.Parse()
 	if clients[*protocol] == nil || scenarios[*scenario] == nil || *addresses == "" || *queues < 1 || flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
+	}
+	if *ca != "" {
+		pem, err := os.ReadFile(*ca)
+		check(err)
+		secure = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
+		if !secure.RootCAs.AppendCertsFromPEM(pem) {
+			check(fmt.Errorf("%s has no certificate", *ca))
+		}
 	}
 	for number := range *queues { // on each member in turn, which spreads the leaders of RabbitMQ's queues
 		check(newClient().declare(address(number), queue(number)))

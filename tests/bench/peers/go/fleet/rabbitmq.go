@@ -13,7 +13,10 @@ type rabbitMQClient struct{}
 
 func openChannel(address string) (*amqp.Connection, *amqp.Channel, error) {
 	target := url.URL{Scheme: "amqp", User: url.UserPassword(*user, *password), Host: address, Path: "/"}
-	connection, err := amqp.DialConfig(target.String(), amqp.Config{Heartbeat: time.Minute})
+	if secure != nil {
+		target.Scheme = "amqps"
+	}
+	connection, err := amqp.DialConfig(target.String(), amqp.Config{Heartbeat: time.Minute, TLSClientConfig: secure})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -29,15 +30,19 @@ const (
 type syblineClient struct{ session context.Context }
 
 func (c *syblineClient) connect(address string) (*grpc.ClientConn, error) {
-	connection, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	transport := insecure.NewCredentials()
+	if secure != nil {
+		transport = credentials.NewTLS(secure)
+	}
+	connection, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(transport))
 	if err != nil || c.session != nil {
 		return connection, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	var header metadata.MD
-	credentials := &sybline.Credentials{Username: *user, Password: *password}
-	if _, err := sybline.NewMQEndpointsClient(connection).Login(ctx, credentials, grpc.Header(&header)); err != nil {
+	login := &sybline.Credentials{Username: *user, Password: *password}
+	if _, err := sybline.NewMQEndpointsClient(connection).Login(ctx, login, grpc.Header(&header)); err != nil {
 		return nil, c.failed(connection, err)
 	}
 	c.session = metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+header.Get("syb-token")[0])
