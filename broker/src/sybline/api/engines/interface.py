@@ -18,6 +18,7 @@ class Listener:
 
     A handler is a coroutine of the kind stream-unary or stream-stream. It ignores the request iterator, and reads and
     writes bytes through its `service.call.Context`. Its task is cancelled if the call ends before it has returned.
+    A context may also have the methods that `api.direct` looks for.
     """
 
     host: str  # "" means all interfaces.

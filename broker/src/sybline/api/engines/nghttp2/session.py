@@ -60,7 +60,7 @@ class HeaderBlock:
 
     def __init__(self, fields: Fields) -> None:
         self.count = len(fields)
-        self._array = (Field * self.count)(*[(name, value, len(name), len(value), 0) for name, value in fields])
+        self._array = (Field * self.count)(*[Field(name, value, len(name), len(value)) for name, value in fields])
         self.address = ctypes.addressof(self._array)
 
 
@@ -107,8 +107,8 @@ class Http2Session:
         self.sent = 0  # It grows with each header block, and by the size of all response data.
         self._handle = _create(lambda out: _lib.nghttp2_session_server_new2(out, _CALLBACKS, self, _OPTIONS))
         settings = (Setting * 2)(
-            (_MAX_CONCURRENT_STREAMS, limits.CALLS_PER_CONNECTION_MAX),
-            (_MAX_HEADER_LIST_SIZE, limits.REFUSED_METADATA_BYTES_MAX),
+            Setting(_MAX_CONCURRENT_STREAMS, limits.CALLS_PER_CONNECTION_MAX),
+            Setting(_MAX_HEADER_LIST_SIZE, limits.REFUSED_METADATA_BYTES_MAX),
         )
         _check(_lib.nghttp2_submit_settings(self._handle, 0, settings, len(settings)))
         self.set_window(0, _CONNECTION_WINDOW_BYTES)
