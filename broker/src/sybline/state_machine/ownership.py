@@ -9,7 +9,7 @@ from msgspec import msgpack, structs
 
 from sybline.state_machine.commands import Owner, PasswordHash
 from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.versions import Stored
+from sybline.state_machine.versions import Stored, trimmed
 
 _ROWS_PER_PAGE: Final = 64
 
@@ -33,7 +33,7 @@ _pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
 
 
 def _encode(rows: dict[str, Owner] | dict[str, OwnedUser]) -> bytes:
-    return msgpack.encode(list(rows.items()))
+    return msgpack.encode([(name, trimmed(row)) for name, row in rows.items()])
 
 
 class Ownership:
