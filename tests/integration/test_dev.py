@@ -15,6 +15,7 @@ from typing import Any
 
 import pika
 import pytest
+from pika.exceptions import AMQPConnectionError
 
 from sybline.cli.dev.cluster import DevOptions, plan_cluster
 from sybline.cli.dev.processes import Fleet
@@ -172,6 +173,18 @@ def use_amqp(url: str, ca: Path | None = None) -> None:
     parameters.stack_timeout = START_S
     with pika.BlockingConnection(parameters) as connection:
         assert connection.channel().is_open
+
+
+async def test_guest_logs_in_only_in_a_run_that_asks_for_it(dev: Callable[..., Dev], tmp_path: Path) -> None:
+    running = dev("--members=1", "--output=json", "--guest")
+    await asyncio.to_thread(use_amqp, f"amqp://guest:guest@{(await running.members())[1]['amqp']}")
+    assert (tmp_path / "data/has-guest").exists()
+    running.process.terminate()
+    assert await running.wait_end() == 0
+    address = (await dev("--members=1", "--output=json").members())[1]["amqp"]
+    with pytest.raises(AMQPConnectionError, match="Login was refused"):
+        await asyncio.to_thread(use_amqp, f"amqp://guest:guest@{address}")
+    assert not (tmp_path / "data/has-guest").exists()
 
 
 async def serves(address: str) -> bool:

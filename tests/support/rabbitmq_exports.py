@@ -5,12 +5,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline.definitions.model import Definitions
+from sybline.definitions.rabbitmq.accounts import Logins
 from sybline.definitions.rabbitmq.conversion import convert
 from sybline.definitions.rabbitmq.export import read_export
+from sybline.state_machine import versions
 
 WHOLE_BROKER: Final = Path(__file__).resolve().parents[1] / "data/rabbitmq/rabbitmqctl.json"
 ONE_VHOST: Final = WHOLE_BROKER.with_name("management-vhost.json")  # its virtual host `/`, from the management UI
-EMPTY: Final = Definitions({}, {}, {}, {})
+EMPTY: Final = Definitions({}, {}, {}, {}, state_version=versions.KNOWN)
 
 
 def imported(
@@ -18,7 +20,7 @@ def imported(
 ) -> tuple[Definitions, dict[str, str]]:
     """Return the definitions of an export, and the reasons of its omissions by item."""
     raw = export if isinstance(export, bytes) else json.dumps({"queues": [], **export}).encode()
-    wanted, omissions = convert(read_export("export.json", raw, vhost), current, {})
+    wanted, omissions = convert(read_export("export.json", raw, vhost), current, Logins())
     reasons: dict[str, str] = {}
     for each in omissions:
         reasons[each.item] = f"{reasons.get(each.item, '')}{each.reason}\n"

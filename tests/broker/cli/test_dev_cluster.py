@@ -50,6 +50,16 @@ def test_each_member_gets_valid_settings_that_fit_the_others(options: DevOptions
     assert len({settings.admin.password.get_secret_value() for settings in every}) == 1
 
 
+def test_guest_is_never_reachable_from_other_machines_or_from_web_pages(options: DevOptions) -> None:
+    with pytest.raises(DevError, match="--guest and --all-interfaces exclude each other"):
+        plan(replace(options, with_guest=True, on_all_interfaces=True))
+    first = plan(replace(options, with_guest=True))[0]
+    assert load_settings(None, first.environment).settings.rest.origins == first.http_url
+    (options.directory / "has-guest").touch()
+    with pytest.raises(DevError, match="start once without --all-interfaces"):
+        plan(replace(options, on_all_interfaces=True))
+
+
 def test_members_have_rest_ports_only_on_request_and_each_its_own(options: DevOptions) -> None:
     def rest_ports(asked: DevOptions) -> list[int | None]:
         members = plan(asked, {"SYBLINE_LISTEN__REST_PORT": "7979"})

@@ -33,6 +33,15 @@ async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Ty
     assert (await typed(f"definitions diff {WHOLE_BROKER}"))[0] == 0
 
 
+async def test_guest_is_imported_on_request_with_its_password(api: Api, typed: Typed) -> None:
+    assert "add --guest" in (await typed(f"definitions import {WHOLE_BROKER}"))[1]
+    assert "guest" not in api.log.machine.user_names()
+    assert (await typed(f"definitions import {WHOLE_BROKER} --guest"))[0] == 0
+    assert "$rabbitmq-sha256$" in (await typed("definitions export --password-hashes"))[1]
+    async with sybline.connect(f"sybline://guest:guest@{api.address}") as broker:
+        await broker.publish("orders", b"one")
+
+
 async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
     status, printed = await typed(f"definitions import {WHOLE_BROKER} --vhost staging --dry-run --output json")
     result = json.loads(printed)

@@ -1,13 +1,15 @@
 """Formats and parses password hashes, for export to another cluster.
 
 The text is in PHC string format: `$scrypt$ln=15,r=8,p=3,keyid=PEPPER$SALT$DIGEST`, with binary parts in unpadded
-base64. `keyid` identifies the pepper without revealing it, and is omitted if there is none.
+base64. `keyid` identifies the pepper without revealing it, and is omitted if there is none. A hash that was imported
+from RabbitMQ is `$rabbitmq-sha256$SALT$DIGEST`, or the same with `sha512` or `md5`.
 """
 
 import re
 from base64 import b64decode, b64encode
 from typing import Final
 
+from sybline.auth import rabbitmq_hashes
 from sybline.auth.passwords import COST_N, COST_P, COST_R, DIGEST_BYTES, PEPPER_CHECK_BYTES, SALT_BYTES, SCHEME
 from sybline.state_machine.commands import PasswordHash
 
@@ -23,6 +25,12 @@ _FORM: Final = re.compile(
     rf"\$(?P<salt>{_binary(SALT_BYTES)})\$(?P<digest>{_binary(DIGEST_BYTES)})",
     re.ASCII,
 )
+_RABBITMQ_FORMS: Final = {
+    function: re.compile(
+        rf"\${rabbitmq_hashes.SCHEME_PREFIX}{function}\$({_binary(rabbitmq_hashes.SALT_BYTES)})\$({_binary(size)})"
+    )
+    for function, size in rabbitmq_hashes.DIGEST_BYTES.items()
+}
 
 
 class BadPasswordHash(ValueError):
@@ -31,6 +39,8 @@ class BadPasswordHash(ValueError):
 
 def write_password_hash(stored: PasswordHash) -> str:
     """Return a hash as text."""
+    if stored.is_imported:
+        return f"${stored.scheme}${_encode(stored.salt)}${_encode(stored.digest)}"
     pepper = f",keyid={write_pepper_id(stored.pepper_check)}" if stored.pepper_check else ""
     costs = f"ln={stored.cost_n.bit_length() - 1},r={stored.cost_r},p={stored.cost_p}"
     return f"${stored.scheme}${costs}{pepper}${_encode(stored.salt)}${_encode(stored.digest)}"
@@ -47,6 +57,9 @@ def read_password_hash(text: str) -> PasswordHash:
     Raises:
         BadPasswordHash: the format is wrong, or the cost parameters exceed those of this version.
     """
+    for function, form in _RABBITMQ_FORMS.items():
+        if imported := form.fullmatch(text):
+            return rabbitmq_hashes.build_hash(function, *map(_decode, imported.groups()))
     found = _FORM.fullmatch(text)
     if found is None:
         raise BadPasswordHash("password hash must have the form $scrypt$ln=15,r=8,p=3$SALT$DIGEST, as exported")

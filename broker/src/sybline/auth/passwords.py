@@ -1,7 +1,8 @@
 """Hashes and verifies passwords with scrypt in a thread pool, never on the event loop or in apply (U-4).
 
 Every verification takes the same time, so it does not reveal whether a user exists (U-5). For an unknown user, the
-password is compared with a dummy hash. For a cheaper hash from an earlier version, the missing cost is added.
+password is compared with a dummy hash. For a cheaper hash, of an earlier version or of RabbitMQ, the missing cost is
+added.
 
 A correct password is cached for as long as its hash is stored. Otherwise a client that starts many replicas, or that
 retries after a busy member missed its deadline, could keep that member busy indefinitely.
@@ -21,6 +22,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from sybline import limits
+from sybline.auth import rabbitmq_hashes
 from sybline.errors import HashingOverloaded, NotProposed
 from sybline.state_machine.commands import PasswordHash
 from sybline.util.operating_system import IS_LINUX
@@ -76,8 +78,8 @@ class PasswordHasher:
         return frozenset(self._peppers)
 
     def knows_pepper_of(self, stored: PasswordHash) -> bool:
-        """Return whether a hash was made with this pepper."""
-        return stored.pepper_check in self._peppers
+        """Return whether a hash was made with this pepper, or needs none."""
+        return stored.is_imported or stored.pepper_check in self._peppers
 
     async def hash(self, password: str, *, deadline_s: float, beside: PasswordHash | None = None) -> PasswordHash:
         """Hash a password with a new salt, and with the pepper of the stored hash `beside`.
@@ -88,7 +90,7 @@ class PasswordHasher:
         """
         salt = secrets.token_bytes(SALT_BYTES)
         wanted = self._stored(salt, digest=b"")
-        if beside is not None and self.knows_pepper_of(beside):
+        if beside is not None and not beside.is_imported and self.knows_pepper_of(beside):
             wanted = replace(wanted, pepper_check=beside.pepper_check)
         digest = await self._run(partial(_scrypt, self._peppered(password, wanted), wanted), deadline_s)
         return replace(wanted, digest=digest)
@@ -102,7 +104,7 @@ class PasswordHasher:
             ValueError: a newer version stored the hash, with a scheme that this one does not know.
         """
         asked = self._dummy if stored is None else stored
-        if asked.scheme != SCHEME:
+        if asked.scheme != SCHEME and not rabbitmq_hashes.is_known(asked):
             raise ValueError(f"password scheme {asked.scheme!r} is not known to this version")
         peppered = self._peppered(password, asked)
         if self._cache_key(peppered, asked) in self._verified:
@@ -110,8 +112,8 @@ class PasswordHasher:
         return await self._run(partial(self._compare, peppered, asked), deadline_s)
 
     def is_outdated(self, stored: PasswordHash) -> bool:
-        """Return whether a hash has a lower scrypt cost than new hashes."""
-        return stored.scheme == SCHEME and _cost(stored) < _cost(self._dummy)
+        """Return whether a hash has a lower cost than new hashes."""
+        return _cost(stored) < _cost(self._dummy)
 
     def close(self) -> None:
         """Shut down the pool. Callers whose work is still queued get NotProposed."""
@@ -147,7 +149,7 @@ class PasswordHasher:
 
     def _derive_in_full_time(self, password: bytes, like: PasswordHash) -> bytes:
         """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
-        digest = _scrypt(password, like)
+        digest = rabbitmq_hashes.derive(password, like) if like.is_imported else _scrypt(password, like)
         today = self._dummy
         missing = (_cost(today) - _cost(like)) * today.cost_p // _cost(today)
         if missing > 0:  # The time of scrypt is proportional to p.
@@ -186,7 +188,7 @@ class PasswordHasher:
     def _peppered(self, password: str, like: PasswordHash) -> bytes:
         """Return the password with the pepper that a hash was made with, if this member knows it."""
         raw, pepper = password.encode(), self._peppers.get(like.pepper_check, self._pepper)
-        return hmac.digest(pepper, raw, "sha256") if pepper else raw
+        return hmac.digest(pepper, raw, "sha256") if pepper and not like.is_imported else raw
 
 
 def _pepper_check(pepper: bytes) -> bytes:

@@ -179,4 +179,4 @@ class _Hasher(PasswordHasher):
         self.pepper_ids = frozenset[str]()  # empty: any
 
     def knows_pepper_of(self, stored: PasswordHash) -> bool:
-        return not self.pepper_ids or write_pepper_id(stored.pepper_check) in self.pepper_ids
+        return stored.is_imported or not self.pepper_ids or write_pepper_id(stored.pepper_check) in self.pepper_ids

@@ -34,6 +34,7 @@ class Credentials:
         self._earlier_admin_passwords = parts.earlier_admin_passwords
         self._log = parts.log
         self._renewal: asyncio.Task[None] | None = None
+        self._to_renew: dict[str, tuple[Credential, str]] = {}  # By user, with the verified password.
 
     def of(self, username: str) -> Credential | None:
         """Return a user's credential, or None for an unknown user."""
@@ -154,13 +155,25 @@ class Credentials:
     def rehash_in_background(self, credential: Credential, password: str) -> None:
         """Rehash a verified password in the background if its hash is weaker than the current parameters.
 
-        Only one rehash runs at a time, so that a hashing thread stays free for logins. Others follow at later logins.
+        Only one rehash runs at a time, so that a hashing thread stays free for logins. The others wait, because a
+        client may keep its connection for months.
         """
         # The hash of an owned user is renewed by a rotation only: the verified password may be its previous one.
         is_wanted = self._hasher.is_outdated(credential.password) and not credential.revision
         is_known = self._machine().version >= RenewPasswordHash.since  # All members support the command.
-        if is_wanted and is_known and (self._renewal is None or self._renewal.done()):
-            self._renewal = asyncio.create_task(self._renew(credential, password), name="renew a password hash")
+        if is_wanted and is_known:
+            self._to_renew.setdefault(credential.username, (credential, password))
+            if self._renewal is None or self._renewal.done():
+                self._renewal = asyncio.create_task(self._renew_all(), name="renew password hashes")
+
+    async def _renew_all(self) -> None:
+        while self._to_renew:
+            username, (credential, password) = next(iter(self._to_renew.items()))
+            try:
+                if self.of(username) == credential:  # Otherwise another member was faster.
+                    await self._renew(credential, password)
+            finally:
+                del self._to_renew[username]
 
     async def _renew(self, credential: Credential, password: str) -> None:
         try:

@@ -15,6 +15,7 @@ from msgspec import Struct, structs
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
 KNOWN: Final = 4  # the newest version that this program knows
 FREE_NAMES_SINCE: Final = 4  # Earlier members reject `*`, commas and surrounding white space in requests (Z-2).
+IMPORTED_HASHES_SINCE: Final = 4  # Earlier members cannot verify RabbitMQ's password hashes (U-6).
 
 
 def too_old(version: int) -> str:

@@ -73,7 +73,7 @@ def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> Non
         "operator policy cap": "merged",
         "user guest": "localhost",
         "user grafana": "monitoring",
-        "user shop": "set-password",
+        "user shop": "no limits per user",
         "virtual host staging, with all its contents": "--vhost",
         "limits of virtual host /": "amqp.max_connections",
         "shovel drain": "no shovels",

@@ -115,6 +115,7 @@ class BackupsService(grpc.GenericRpcHandler):
 
     def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
         machine, origin = self._parts.machine(), snapshot.origin
+        hashes = (each.password for each in machine.credentials())
         return pb.SnapshotDescription(
             cluster_id=self._parts.cluster_id,
             cluster_uid=snapshot.cluster_uid,
@@ -122,7 +123,7 @@ class BackupsService(grpc.GenericRpcHandler):
             index=snapshot.index,
             term=snapshot.term,
             state_version=machine.version,
-            pepper_checks=sorted({each.password.pepper_check for each in machine.credentials()}),
+            pepper_checks=sorted({each.pepper_check for each in hashes if not each.is_imported}),
             origin_cluster_uid=origin.cluster_uid if origin else 0,
             origin_index=origin.index if origin else 0,
             files=[pb.SnapshotFile(name=name, bytes=size) for name, size in snapshot.sizes.items()],

@@ -82,7 +82,9 @@ class OwnerMethods:
         credential = self._credentials.of(username)
         # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
         is_root = ROOT in (self._machine().roles_of(username) or ())
-        if credential is not None and not is_root and await self._credentials.is_current(call, password, credential):
+        if credential is None or is_root or credential.password.is_imported:  # No login renews an owned user's hash.
+            return await self._credentials.hash(call, password)
+        if await self._credentials.is_current(call, password, credential):
             return credential.password
         return await self._credentials.hash(call, password)
 

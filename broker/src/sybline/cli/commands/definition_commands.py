@@ -2,7 +2,7 @@
 
 import sys
 from argparse import Namespace
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from textwrap import indent
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from sybline.client.listing import Calling
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
+from sybline.definitions.rabbitmq.accounts import Logins
 from sybline.definitions.rabbitmq.conversion import plan_import
 from sybline.definitions.rabbitmq.omissions import Omission, describe_omissions
 from sybline.util.text import escape_controls
@@ -31,7 +32,7 @@ async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.export is None:
         changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
     else:
-        changes, omissions = await _plan_import(client, arguments, {}, is_dry_run=True)
+        changes, omissions = await _plan_import(client, arguments, Logins(), is_dry_run=True)
         if omissions:
             print(describe_omissions(omissions), file=sys.stderr)
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
@@ -56,7 +57,7 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the omissions."""
-    changes, omissions = await _plan_import(client, arguments, arguments.given, is_dry_run=arguments.dry_run)
+    changes, omissions = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
     if not arguments.dry_run:
         await _make(client, arguments, changes)
     data = {
@@ -100,10 +101,10 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
 
 
 async def _plan_import(
-    client: MemberClient, arguments: Namespace, passwords: Mapping[str, str], *, is_dry_run: bool
+    client: MemberClient, arguments: Namespace, logins: Logins, *, is_dry_run: bool
 ) -> tuple[list[Change], list[Omission]]:
     try:
-        return await plan_import(_calling(client, arguments), arguments.export, passwords, is_dry_run=is_dry_run)
+        return await plan_import(_calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 

@@ -62,9 +62,9 @@ def _add_import(actions: Any) -> None:
         "--passwords",
         type=trim_path,
         metavar="DIRECTORY",
-        help="has a password file for each new user, named like the user; "
-        "a user without one cannot log in until `sybline users set-password`",
+        help="has password files named like new users; a user without one keeps its password from RabbitMQ",
     )
+    parser.add_argument("--guest", action="store_true", help="also import guest, who can then log in from any address")
     parser.add_argument("--dry-run", action="store_true", help="show the changes and the list, and change nothing")
     parser.set_defaults(prepare=_read_export)
 
@@ -104,12 +104,13 @@ def _read(arguments: Any) -> None:
 def _read_export(arguments: Any) -> None:
     """Read the export and the passwords before connecting to the cluster."""
     from sybline.definitions.model import InvalidDefinitions
-    from sybline.definitions.rabbitmq.accounts import read_passwords
+    from sybline.definitions.rabbitmq.accounts import Logins, read_passwords
     from sybline.definitions.rabbitmq.export import read_export
 
     try:
         arguments.export = read_export(*_read_input(arguments.file), arguments.vhost)
-        arguments.given = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
+        passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
+        arguments.logins = Logins(passwords, with_guest=arguments.guest)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 

@@ -3,6 +3,7 @@
 DIR/dev.json         how many members the data belongs to; written when all else is there
 DIR/admin-password   of the first administrator, mode 0600; `--password-file` is a copy
 DIR/cluster-secret   with which members authenticate each other, mode 0600
+DIR/has-guest        the cluster may have the user of `--guest`
 DIR/tls/             with TLS: a CA and certificates of members and clients
 DIR/member-N/        a member's data
 DIR/member-N.log     its output
@@ -18,6 +19,7 @@ from pathlib import Path
 from sybline import limits
 from sybline.addresses import CLIENT_PORT, default_amqp_port
 from sybline.auth.first_admin import load_or_create_password_file, read_password_file
+from sybline.cli.dev.guest import GUEST, marker_path
 from sybline.cli.dev.processes import MemberPlan
 from sybline.clock import SystemClock
 from sybline.config.compat.original_names import names_that_set
@@ -51,6 +53,7 @@ class DevOptions:
     rest_port: int | None = None
     on_all_interfaces: bool = False
     amqp_port: int | None = None  # None means the standard port if possible, and otherwise any free one.
+    with_guest: bool = False
 
     @property
     def listen_host(self) -> str:
@@ -86,6 +89,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
     """
     _check_ports(options)
     try:
+        _check_guest_is_local(options)
         amqp_ports = _choose_amqp_ports(options)
         options.directory.mkdir(parents=True, exist_ok=True)
         is_new = not _metadata_path(options).exists()
@@ -128,6 +132,9 @@ def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping
         "tls.enabled": str(options.with_tls).lower(),
         "tls.directory": str(_tls_path(options) / f"member-{member}"),
     }
+    if options.with_guest and not names_that_set(("rest.origins",)) & environment.keys():
+        # By default any web page may call REST, and one in the developer's browser could log in as guest.
+        settings["rest.origins"] = f"http{'s' * options.with_tls}://{HOST}:{ports['listen.http_port']}"
     others = names_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
     return MemberPlan(
         id=member,
@@ -142,6 +149,18 @@ def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping
             **{KEYS[key].environment_name: value for key, value in settings.items()},
         },
     )
+
+
+def _check_guest_is_local(options: DevOptions) -> None:
+    if not options.on_all_interfaces:
+        return
+    if options.with_guest:
+        raise DevError(f"--guest and --all-interfaces exclude each other: anybody could log in as {GUEST}")
+    if marker_path(options.directory).exists():
+        raise DevError(
+            f"{options.directory} has the user {GUEST} of --guest, who is only for loopback: "
+            "start once without --all-interfaces, which deletes that user"
+        )
 
 
 def _secret_path(options: DevOptions) -> Path:

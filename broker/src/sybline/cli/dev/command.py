@@ -14,6 +14,7 @@ _EXAMPLES = """\
 examples:
   sybline dev                                      three members; data in ./dev_data
   sybline dev --demo                               run a failover demo first
+  sybline dev --guest                              RabbitMQ's tutorials run unchanged
   sybline dev --tls                                with certificates from its own CA, in DIR/tls
   sybline dev --members 1 --grpc-port 3221 --amqp-port 6672
   sybline dev --all-interfaces                     in a container, whose ports are published
@@ -54,6 +55,9 @@ def add_to(commands: Any) -> None:
         "--all-interfaces",
         action="store_true",
         help="listen on all IPv4 addresses instead of loopback, as a container must",
+    )
+    parser.add_argument(
+        "--guest", action="store_true", help="add RabbitMQ's login guest/guest with all permissions, on loopback only"
     )
     parser.add_argument("--tls", action="store_true", help="enable TLS, with certificates generated in DIR/tls")
     parser.add_argument("--output", **one_of(("text", "json")), default="text", help="output format (default: text)")
@@ -111,5 +115,6 @@ def run(arguments: argparse.Namespace) -> int:
         rest_port=arguments.rest_port,
         amqp_port=arguments.amqp_port,
         on_all_interfaces=arguments.all_interfaces,
+        with_guest=arguments.guest,
     )
     return run_cluster(options, as_json=arguments.output == "json", restart=arguments.restart, with_demo=arguments.demo)

@@ -24,6 +24,7 @@ from sybline.cli.dev.cluster import (
     warn_of_login,
 )
 from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
+from sybline.cli.dev.guest import GUEST, GuestError, marker_path, reconcile_guest
 from sybline.cli.dev.processes import Fleet, MemberEnded
 from sybline.cli.runner import INTERRUPTED_STATUS
 from sybline.client.access import Access, load_certificates
@@ -78,6 +79,8 @@ class _Run:
         self._console_host = options.listen_host if options.on_all_interfaces else _HOST
         self._console_port = options.console_port
         self._has_any_amqp_port = options.preferred_amqp_port(1) is None
+        self._with_guest = options.with_guest
+        self._guest_marker = marker_path(options.directory)
         self._as_json = as_json
         self._restart = restart
         self._with_demo = with_demo
@@ -117,10 +120,11 @@ class _Run:
                 raise MemberEnded("no member is left: all were removed from the cluster")
             # Set only now, because otherwise a member that cannot start would be started again and again.
             self._fleet.restarts = self._restart
+            await self._reconcile_guest()
             if self._with_demo:
                 await self._show()
             amqp = self._amqp_url()
-        except (MemberEnded, TimeoutError, DemoFailed) as error:
+        except (MemberEnded, TimeoutError, DemoFailed, GuestError) as error:
             _print_error(str(error))
             return 1
         except OSError as error:
@@ -132,6 +136,17 @@ class _Run:
             await self._fleet.wait_none_left()
         _print_error("no member is left")
         return 1
+
+    async def _reconcile_guest(self) -> None:
+        """Add or delete the user guest. Failing to delete it, for example after a password change, is a warning."""
+        plans = [member.plan for member in self._fleet.members.values()]
+        login = ADMIN, read_password_file(self._password_file)
+        try:
+            await reconcile_guest(plans, login, self._guest_marker, wanted=self._with_guest)
+        except GuestError as error:
+            if self._with_guest:
+                raise
+            _print_error(f"{error}; run `sybline users remove {GUEST}`, and remove {self._guest_marker}")
 
     async def _show(self) -> None:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
@@ -193,6 +208,7 @@ class _Run:
                 ),
                 f"REST: {first.rest_url}",
                 f"AMQP: {amqp}{' (on a free port; --amqp-port sets it)' if self._has_any_amqp_port else ''}",
+                *([f"Guest: user {GUEST}, password {GUEST}, from this machine only"] if self._with_guest else []),
                 f"Console: {console}, user {ADMIN}, password in {self._password_file}",
                 f"Logs: {first.log_path.with_name('member-*.log')}",
                 "",

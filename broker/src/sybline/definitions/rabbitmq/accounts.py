@@ -1,14 +1,17 @@
 """Converts the users of an export. Each gets one role, and an existing user keeps its password and its other roles.
 
-RabbitMQ's password hashes are salted SHA-256, SHA-512 or MD5, which Sybline does not verify. A new user therefore gets
-the password in its password file, or else a random one that nobody learns.
+A new user gets the password in its password file or in the export, or else RabbitMQ's hash. If it has none of them, it
+gets a random password that nobody learns.
 """
 
 import secrets
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from sybline.auth.password_hash_text import write_password_hash
+from sybline.auth.rabbitmq_hashes import read_exported_hash
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import RabbitExport, RabbitTopicPermission, RabbitUser
@@ -18,11 +21,18 @@ from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import PREDECLARED
 from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.versions import IMPORTED_HASHES_SINCE
 
 _ROLE_PREFIX: Final = "rabbitmq."
-_CANNOT_LOG_IN: Final = (
-    "its password cannot be carried over, so it cannot log in yet; set one with `sybline users set-password NAME`"
-)
+_CANNOT_LOG_IN: Final = "so it cannot log in yet; set a password with `sybline users set-password NAME`"
+
+
+@dataclass(frozen=True, slots=True)
+class Logins:
+    """What the caller of an import has chosen about users."""
+
+    passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # By user; they replace those of the export.
+    with_guest: bool = False
 
 
 def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
@@ -44,14 +54,13 @@ def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
 class RabbitAccounts:
     """The users and roles that a cluster is to have."""
 
-    def __init__(
-        self, export: RabbitExport, topology: RabbitTopology, current: Definitions, passwords: Mapping[str, str]
-    ) -> None:
+    def __init__(self, export: RabbitExport, topology: RabbitTopology, current: Definitions, logins: Logins) -> None:
         self.users: dict[str, Definition] = {}
         self.roles: dict[str, Definition] = {}
         self.omissions: list[Omission] = []
         self._current = current
-        self._passwords = passwords
+        self._passwords = logins.passwords
+        self._with_guest = logins.with_guest or "guest" in logins.passwords
         self._queues = topology.queue_names
         self._exchanges = {**PREDECLARED, **{name: each["kind"] for name, each in topology.exchanges.items()}}
         self._internal = [each.name for each in export.exchanges if each.internal]
@@ -75,10 +84,10 @@ class RabbitAccounts:
             if has is not None and role in has["roles"]:
                 advice = f"it keeps the role {role} of an earlier import until `sybline users unassign`"
             raise InvalidDefinitions(f"it has no permissions in this virtual host; {advice}")
-        if name == "guest" and has is None and name not in self._passwords:
+        if name == "guest" and has is None and not self._with_guest:
             raise InvalidDefinitions(
                 "RabbitMQ admits it only from localhost by default, and Sybline has no such rule; "
-                "to import it anyway, give it a file in --passwords"
+                "to import it anyway, add --guest, or give it a file in --passwords"
             )
         if manager := self._current.managers.get(("users", name)):
             raise InvalidDefinitions(f"the cluster has a user of this name, which belongs to {manager}")
@@ -90,8 +99,7 @@ class RabbitAccounts:
         self.users[name] = {"roles": [*roles, role] if role in self.roles else roles}
         password = self._passwords.get(name)
         if has is None:
-            self.users[name]["password"] = password or user.password or secrets.token_urlsafe()
-            notes += () if password or user.password else (_CANNOT_LOG_IN,)
+            notes += self._add_password(user, password or user.password)
         elif password or role not in has["roles"]:
             notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
         tags = user.tags.split(",") if isinstance(user.tags, str) else user.tags
@@ -102,6 +110,26 @@ class RabbitAccounts:
         if user.limits:
             notes.append("Sybline has no limits per user; the setting amqp.max_connections limits all users together")
         self.omissions += (Omission(f"user {name}", reason, is_partial=True) for reason in notes)
+
+    def _add_password(self, user: RabbitUser, password: str) -> list[str]:
+        """Give a new user its password or hash, and return why it cannot log in."""
+        defined = self.users[user.name]
+        if password:
+            defined["password"] = password
+            return []
+        try:
+            defined["password_hash"] = self._read_hash(user)
+        except ValueError as error:
+            defined["password"] = secrets.token_urlsafe()
+            return [f"{error}, {_CANNOT_LOG_IN}"]
+        return []
+
+    def _read_hash(self, user: RabbitUser) -> str:
+        if not user.password_hash:
+            raise ValueError("the export has no password for it")
+        if self._current.state_version < IMPORTED_HASHES_SINCE:
+            raise ValueError("a member of an earlier release cannot verify RabbitMQ's password hashes")
+        return write_password_hash(read_exported_hash(user.password_hash, user.hashing_algorithm))
 
     def _add_role(self, user: str, role: str) -> list[str]:
         """Add the role of a user, unless it would be empty or too large, and return where it allows less."""

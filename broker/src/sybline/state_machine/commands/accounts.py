@@ -4,7 +4,7 @@ from typing import TypeAlias
 
 from sybline.state_machine.actions import ANY
 from sybline.state_machine.commands.base import Caller, Command, Owner, PasswordHash
-from sybline.state_machine.versions import Stored
+from sybline.state_machine.versions import FIRST, IMPORTED_HASHES_SINCE, Stored
 
 
 class BootstrapAdmin(Command, frozen=True, tag=32):
@@ -20,6 +20,9 @@ class CreateUser(Command, frozen=True, tag=33):
     password: PasswordHash
     # The epoch at which the API found this to be the user's password (G-4), or 0 if it did not check.
     same_as_epoch: int = 0
+
+    def values_since(self) -> int:
+        return IMPORTED_HASHES_SINCE if self.password.is_imported else FIRST
 
 
 class DeleteUser(Command, frozen=True, tag=34):

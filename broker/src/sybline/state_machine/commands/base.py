@@ -13,13 +13,18 @@ class Caller(Stored, frozen=True):
 class PasswordHash(Stored, frozen=True):
     """A derived key with everything needed to check a password against it."""
 
-    scheme: str  # "scrypt"
+    scheme: str  # "scrypt", or one that `is_imported`
     salt: bytes
     cost_n: int
     cost_r: int
     cost_p: int
     digest: bytes
     pepper_check: bytes = b""  # Identifies the pepper that was used, if any.
+
+    @property
+    def is_imported(self) -> bool:
+        """Return whether another broker made it. Such a hash has neither costs nor a pepper (U-6)."""
+        return self.scheme != "scrypt"
 
 
 class Owner(Stored, frozen=True):

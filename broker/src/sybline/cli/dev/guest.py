@@ -1,0 +1,61 @@
+"""The user `guest` of `sybline dev --guest`, with which RabbitMQ's tutorials log in.
+
+Everybody knows its password, so it must never be reachable from another machine. The data directory has a marker file
+for as long as the cluster may have this user. A run without `--guest` deletes the user, and then the marker.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from sybline.cli.dev.processes import MemberPlan
+from sybline.client.access import Access, Certificates
+from sybline.client.connection import Connection
+from sybline.client.errors import BrokerError
+from sybline.state_machine.accounts.roles import ROOT
+from sybline.v1 import accounts_pb2 as pb
+
+GUEST: Final = "guest"  # The user name and the password.
+_TIMEOUT_S: Final = 30.0
+
+
+class GuestError(Exception):
+    """The user could not be added or deleted; the text says why."""
+
+
+def marker_path(directory: Path) -> Path:
+    """Return the file that says that the data in a directory may have the user."""
+    return directory / "has-guest"
+
+
+async def reconcile_guest(plans: Sequence[MemberPlan], login: tuple[str, str], marker: Path, *, wanted: bool) -> None:
+    """Add the user if it is wanted, and otherwise delete the one that an earlier run has added.
+
+    Raises:
+        GuestError: the cluster rejected that, or somebody else has created a user of this name.
+    """
+    is_marked = await asyncio.to_thread(marker.exists)
+    if not (wanted or is_marked):
+        return
+    tls = None if plans[0].ca_path is None else Certificates(plans[0].ca_path.read_bytes())
+    access = Access(tuple(plan.grpc_address for plan in plans), *login, tls=tls)
+    connection = Connection(access, patience_s=_TIMEOUT_S, call_s=_TIMEOUT_S)
+    try:
+        listed = await connection.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=GUEST, page_size=1))
+        exists = any(user.name == GUEST for user in listed.users)
+        if not wanted:
+            if exists:
+                await connection.call("Accounts.DeleteUser", pb.DeleteUserRequest(username=GUEST))
+            await asyncio.to_thread(marker.unlink)
+        elif exists and not is_marked:
+            raise GuestError(f"the cluster has a user {GUEST} of its own; delete that, or leave out --guest")
+        else:
+            await asyncio.to_thread(marker.touch)
+            if not exists:
+                await connection.call("Accounts.CreateUser", pb.CreateUserRequest(username=GUEST, password=GUEST))
+            await connection.call("Accounts.AssignRole", pb.AssignRoleRequest(username=GUEST, role=ROOT))
+    except BrokerError as error:
+        raise GuestError(f"cannot {'add' if wanted else 'delete'} the user {GUEST} as {login[0]}: {error}") from error
+    finally:
+        await connection.close()

@@ -1,0 +1,86 @@
+"""Users with RabbitMQ's password hashes log in, and their first login replaces the hash (U-6)."""
+
+import asyncio
+import contextlib
+from base64 import b64encode
+from hashlib import new
+
+import pytest
+
+from sybline.auth import passwords
+from sybline.auth.password_hash_text import read_password_hash, write_password_hash
+from sybline.auth.passwords import PasswordHasher
+from sybline.auth.rabbitmq_hashes import read_exported_hash
+from sybline.state_machine import versions
+from sybline.state_machine.commands import CreateUser, PasswordHash
+from tests.support.api_server import CHEAP_COST_N, Api
+from tests.support.client import Client
+from tests.support.refusals import refused
+from tests.support.waiting import HANG_S, wait_for
+
+# RabbitMQ 4.2.5 wrote this for the password "guest".
+GUEST = read_exported_hash("/zk9avtk2fYeqbe4HKv14dhQSBwYlwu4dxNN6cmRW1XpB9RD", "rabbit_password_hashing_sha256")
+
+
+def hashed(function: str, password: str) -> PasswordHash:
+    """Follow "Computing password hashes" in RabbitMQ's manual."""
+    salt = bytes.fromhex("908dc60a")
+    text = b64encode(salt + new(function, salt + password.encode()).digest()).decode()
+    return read_exported_hash(text, f"rabbit_password_hashing_{function}")
+
+
+def stored(api: Api, user: str) -> PasswordHash:
+    credential = api.log.machine.credential(user)
+    assert credential is not None
+    return credential.password
+
+
+@pytest.mark.parametrize("function", ["sha256", "sha512", "md5"])
+async def test_the_first_login_replaces_the_hash_and_the_password_stays(api: Api, function: str) -> None:
+    imported = hashed(function, "pässword")
+    assert read_password_hash(write_password_hash(imported)) == imported
+    api.log.apply(CreateUser(api.admin, "ann", imported))
+    async with Client(api.address) as client:
+        with refused("UNAUTHENTICATED", "invalid login details"):
+            await client.login("ann", "password")
+        assert stored(api, "ann") == imported
+        await client.login("ann", "pässword")
+        await wait_for(lambda: stored(api, "ann").scheme == "scrypt", what="the new hash")
+        await client.login("ann", "pässword")
+
+
+async def test_users_that_log_in_together_all_get_a_new_hash(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    may_hash, make_hash = asyncio.Event(), api.hasher.hash
+
+    async def hash_later(password: str, *, deadline_s: float, beside: PasswordHash) -> PasswordHash:
+        await may_hash.wait()
+        return await make_hash(password, deadline_s=deadline_s, beside=beside)
+
+    monkeypatch.setattr(api.hasher, "hash", hash_later)
+    for user in "abc":
+        api.log.apply(CreateUser(api.admin, user, GUEST))
+        async with Client(api.address) as client:
+            await client.login(user, "guest")
+    may_hash.set()
+    await wait_for(lambda: {stored(api, user).scheme for user in "abc"} == {"scrypt"}, what="the new hashes")
+
+
+async def test_an_imported_hash_has_no_pepper_and_its_replacement_has_the_clusters() -> None:
+    with contextlib.closing(PasswordHasher(pepper=b"pepper", cost_n=CHEAP_COST_N)) as hasher:
+        assert hasher.knows_pepper_of(GUEST)
+        assert await hasher.verify("guest", GUEST, deadline_s=HANG_S)
+        renewed = await hasher.hash("guest", deadline_s=HANG_S, beside=GUEST)
+        assert renewed.pepper_check == hasher.pepper_check != b""
+
+
+async def test_a_guess_costs_as_much_as_for_any_other_user(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    costs: list[int] = []
+    monkeypatch.setattr(passwords, "_scrypt", lambda _, like: costs.append(like.cost_n * like.cost_p) or b"-")
+    for each in (None, GUEST):
+        assert not await api.hasher.verify("wrong", each, deadline_s=HANG_S)
+    assert costs == [CHEAP_COST_N * passwords.COST_P] * 2
+
+
+async def test_members_of_an_earlier_release_never_get_such_a_hash(api: Api) -> None:
+    assert versions.needed_by(CreateUser(api.admin, "ann", GUEST)) == 4
+    assert versions.needed_by(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1

@@ -1,0 +1,50 @@
+"""The passwords of imported users."""
+
+from base64 import b64encode
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from sybline.definitions.model import Definitions
+from tests.support.rabbitmq_exports import EMPTY, imported
+
+
+def text(size: int) -> str:
+    return b64encode(bytes(4 + size)).decode()
+
+
+def import_user(current: Definitions = EMPTY, **fields: Any) -> tuple[dict[str, Any], str]:
+    permission = {"user": "u", "configure": ".*", "write": ".*", "read": ".*"}
+    wanted, reasons = imported({"users": [{"name": "u", **fields}], "permissions": [permission]}, current)
+    return wanted.users["u"], reasons.get("user u", "")
+
+
+@pytest.mark.parametrize(("function", "size"), [("sha256", 32), ("sha512", 64), ("md5", 16)])
+def test_a_hash_is_kept_also_if_the_export_names_no_algorithm(function: str, size: int) -> None:
+    for algorithm in (f"rabbit_password_hashing_{function}", None):
+        user, reason = import_user(password_hash=text(size), hashing_algorithm=algorithm)
+        assert (user["password_hash"].split("$")[1], "password" in user, reason) == (f"rabbitmq-{function}", False, "")
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"password_hash": ""}, "no password"),
+        ({"password_hash": "sécret!"}, "not base64"),
+        ({"password_hash": text(20)}, "length"),
+        ({"password_hash": text(32), "hashing_algorithm": "rabbit_password_hashing_sha512"}, "length"),
+        ({"password_hash": text(32), "hashing_algorithm": "bcrypt"}, "bcrypt"),
+    ],
+)
+def test_a_user_without_a_usable_hash_is_listed(fields: dict[str, str], cause: str) -> None:
+    user, reason = import_user(**fields)
+    assert "password_hash" not in user
+    assert cause in reason
+    assert "set-password" in reason
+
+
+def test_no_hash_is_imported_during_an_upgrade() -> None:
+    user, reason = import_user(replace(EMPTY, state_version=3), password_hash=text(32))
+    assert "password_hash" not in user
+    assert "earlier release" in reason
