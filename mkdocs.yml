@@ -64,6 +64,7 @@ nav:
       - clients.md
       - amqp.md
       - amqp-differences.md
+      - management-api.md
       - celery.md
       - clients/go.md
       - clients/java.md

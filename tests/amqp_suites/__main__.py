@@ -17,6 +17,7 @@ from pathlib import Path
 from tests.amqp_suites import brokers, go_suite, outcomes, python_suites
 from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
 from tests.amqp_suites.differential import comparing
+from tests.amqp_suites.management import suite as management
 from tests.amqp_suites.outcomes import Outcomes, Selection
 from tests.amqp_suites.programs import suite as programs
 from tests.amqp_suites.sequences import suite as sequences
@@ -29,6 +30,7 @@ SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "kombu": python_suites.run_kombu,
     "aio-pika": python_suites.run_aio_pika,
     "programs": programs.run,
+    "management": management.run,
 }
 SEQUENCES = "sequences"  # This suite also takes a plan.
 NAMES = (SEQUENCES, *SUITES)
@@ -46,7 +48,7 @@ def run(arguments: argparse.Namespace, suite: str, selection: Selection) -> Outc
     work_dir = BUILD / "work" / f"{broker_name}-{suite}"
     shutil.rmtree(work_dir, ignore_errors=True)
     work_dir.mkdir(parents=True)
-    with start(work_dir / "broker") as broker:
+    with start(work_dir / "broker", management=suite == "management") as broker:
         return outcomes.record(broker_name, suite, selection, run_suite(broker, work_dir, selection))
 
 

@@ -28,6 +28,7 @@ class Broker(Protocol):
 
     name: str
     urls: list[str]  # amqp://guest:guest@127.0.0.1:PORT/, of a user with all permissions
+    management_port: int | None  # None unless the management API was asked for
 
 
 class Sybline:
@@ -38,6 +39,7 @@ class Sybline:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.urls: list[str] = []
+        self.management_port: int | None = None  # of a follower
         self._order_urls()
 
     def kill_leader(self) -> None:
@@ -58,6 +60,7 @@ class Sybline:
         leader = asyncio.run(self.cluster.wait_leader())
         members = sorted(self.cluster.members, key=lambda member: member == leader)
         self.urls = [f"{self.cluster.amqp_url(member, user=GUEST, password=GUEST)}/" for member in members]
+        self.management_port = self.cluster[members[0]].management_port
 
 
 class RabbitMQ:
@@ -65,14 +68,17 @@ class RabbitMQ:
 
     name = "rabbitmq"
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, management_port: int | None) -> None:
+        self.management_port = management_port
         self.urls = [f"amqp://{GUEST}:{GUEST}@127.0.0.1:{port}/"]
 
 
 @contextlib.contextmanager
-def sybline(directory: Path, *, members: int = 3, program: Path = SYBLINE) -> Iterator[Sybline]:
+def sybline(
+    directory: Path, *, members: int = 3, program: Path = SYBLINE, management: bool = False
+) -> Iterator[Sybline]:
     """Run Sybline with its data and logs in `directory`."""
-    with Cluster(directory, members=members, amqp=True, settings=STEADY) as cluster:
+    with Cluster(directory, members=members, amqp=True, management=management, settings=STEADY) as cluster:
         for member in cluster.members.values():
             member.program = program
         leader = asyncio.run(cluster.start_and_wait())
@@ -92,21 +98,21 @@ def sybline(directory: Path, *, members: int = 3, program: Path = SYBLINE) -> It
 
 
 @contextlib.contextmanager
-def rabbitmq(directory: Path) -> Iterator[RabbitMQ]:
+def rabbitmq(directory: Path, *, management: bool = False) -> Iterator[RabbitMQ]:
     """Run RabbitMQ with its data and logs in `directory`, after installing it if it is missing."""
     directory.mkdir(parents=True)
-    nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=_ERLANG_FLAGS)
+    nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=_ERLANG_FLAGS, management=management)
     try:
         nodes.start_all(directory)
         asyncio.run(wait_for(nodes.all_listen, what="RabbitMQ listens", poll_s=0.2))
-        broker = RabbitMQ(nodes.ports[0])
+        broker = RabbitMQ(nodes.ports[0], nodes.management_ports.get("m1"))
         _wait_for_logins(broker)
         yield broker
     finally:
         nodes.stop()
 
 
-BROKERS: dict[str, Callable[[Path], contextlib.AbstractContextManager[Broker]]] = {
+BROKERS: dict[str, Callable[..., contextlib.AbstractContextManager[Broker]]] = {
     "sybline": sybline,
     "rabbitmq": rabbitmq,
 }

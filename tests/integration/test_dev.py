@@ -143,7 +143,9 @@ async def test_a_dead_member_is_reported_and_started_again_and_the_others_go_on(
         "admin": {"username": "sybline", "password_file": str(password_file)},
     }
     assert password_file.stat().st_mode & 0o777 == 0o600
-    assert {tuple(member) for member in members.values()} == {("id", "grpc", "http", "rest", "amqp", "pid")}
+    assert {tuple(member) for member in members.values()} == {
+        ("id", "grpc", "http", "rest", "amqp", "management", "pid")
+    }
     for member in members.values():
         await asyncio.to_thread(use_amqp, f"amqp://sybline:{password}@{member['amqp']}")
     os.kill(members[1]["pid"], signal.SIGKILL)

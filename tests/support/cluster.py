@@ -66,6 +66,7 @@ class Member:
     peer_port: int
     environment: dict[str, str]
     amqp_port: int | None = None
+    management_port: int | None = None
     program: Path = field(default_factory=lambda: SYBLINE)  # another release, from the next start on
     process: subprocess.Popen[bytes] | Forked | None = None
     log_file: IO[bytes] | None = None
@@ -196,16 +197,18 @@ class Cluster:
         settings: dict[str, str] | None = None,
         trust: Trust | None = None,
         amqp: bool = False,
+        management: bool = False,
     ) -> None:
         """`settings`: environment names and values for all members, over the defaults here.
 
         `trust`: what asking the members needs, when the settings turn TLS on.
-        `amqp`: whether each member serves AMQP, on a free port.
+        `amqp`: whether each member serves AMQP, on a free port. `management`: the same for the management API.
         """
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self._settings = settings or {}
         self._amqp = amqp
+        self._management = management
         self.trust = trust
         peer_ports = {member: free_port() for member in range(1, members + 1)}
         self.network: PeerNetwork | None = None
@@ -358,6 +361,8 @@ class Cluster:
         grpc_port, http_port = free_port(), free_port()
         amqp_port = free_port() if self._amqp else None
         amqp = {"SYBLINE_AMQP__ENABLED": "true", "SYBLINE_LISTEN__AMQP_PORT": str(amqp_port)} if self._amqp else {}
+        management_port = free_port() if self._management else None
+        management = {"SYBLINE_MANAGEMENT__ENABLED": "true", "SYBLINE_LISTEN__MANAGEMENT_PORT": str(management_port)}
         environment = {
             "LISTEN_HOST": "127.0.0.1",
             "SERVER_PORT": str(grpc_port),
@@ -372,6 +377,7 @@ class Cluster:
             "SYBLINE_ADMIN_PASSWORD": ADMIN_PASSWORD,
             "SYBLINE_GRPC__DRAIN_S": DRAIN_S,
             **amqp,
+            **(management if self._management else {}),
             **self._settings,
         }
         return Member(
@@ -382,6 +388,7 @@ class Cluster:
             peer_port=peer_port,
             environment=environment,
             amqp_port=amqp_port,
+            management_port=management_port,
         )
 
     def _connect(self) -> None:

@@ -80,6 +80,11 @@ def default_amqp_port(*, has_tls: bool) -> int:
     return limits.AMQPS_PORT_DEFAULT if has_tls else limits.AMQP_PORT_DEFAULT
 
 
+def default_management_port(*, has_tls: bool) -> int:
+    """Return the port of RabbitMQ's management API."""
+    return limits.MANAGEMENT_TLS_PORT_DEFAULT if has_tls else limits.MANAGEMENT_PORT_DEFAULT
+
+
 def format_amqp_url(address: str, user: str, password: str, *, has_tls: bool, virtual_host: str = "/") -> str:
     """Return the AMQP URL of "host:port", with a login.
 

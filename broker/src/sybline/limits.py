@@ -205,6 +205,8 @@ WRONG_PASSWORDS_KNOWN_MAX: Final = 8  # The most digests of wrong passwords that
 # --- AMQP ---
 AMQP_PORT_DEFAULT: Final = 5672  # The default port of the AMQP listener.
 AMQPS_PORT_DEFAULT: Final = 5671  # Its default port with TLS.
+MANAGEMENT_PORT_DEFAULT: Final = 15_672  # The default port of the management API.
+MANAGEMENT_TLS_PORT_DEFAULT: Final = 15_671  # Its default port with TLS.
 AMQP_CONNECTIONS_DEFAULT: Final = 10_000  # The default of `amqp.max_connections`.
 AMQP_CONNECTIONS_MAX: Final = 50_000  # The largest value of `amqp.max_connections`.
 AMQP_OPEN_FILES_RATIO: Final = 0.4  # AMQP uses at most this fraction of the open files that are left for clients.

@@ -21,18 +21,24 @@ ssl_options.keyfile = {files.key}
 ssl_options.verify = verify_none
 ssl_options.fail_if_no_peer_cert = false
 """
+MANAGEMENT = """
+management.tcp.ip = 127.0.0.1
+management.tcp.port = {port}
+collect_statistics_interval = 1000
+"""
 
 
 class RabbitMQNodes(Processes):
     """Erlang's name server, which is the first process, and the nodes."""
 
-    def __init__(self, installed: Path, size: int, erlang_flags: str = "") -> None:
+    def __init__(self, installed: Path, size: int, erlang_flags: str = "", *, management: bool = False) -> None:
         super().__init__()
         self._flags = f"-kernel inet_dist_use_interface {{127,0,0,1}} -start_epmd false {erlang_flags}"
         self._bin = installed / "bin"
         self._names = [f"m{number}" for number in range(1, size + 1)]
         self.ports: list[int] = []
         self.tls_ports: list[int] = []
+        self.management_ports = {name: free_port() for name in self._names if management}
 
     def start_all(self, directory: Path, tls: TlsFiles | None = None) -> None:
         """Start the processes with their data in `directory`; nothing is waited for."""
@@ -57,7 +63,7 @@ class RabbitMQNodes(Processes):
             RuntimeError: a process has ended.
         """
         self.check()
-        return all(map(listens, self.ports + self.tls_ports))
+        return all(map(listens, (*self.ports, *self.tls_ports, *self.management_ports.values())))
 
     def _start_node(self, name: str, directory: Path, environment: dict[str, str], tls: TlsFiles | None) -> None:
         port = free_port()
@@ -70,6 +76,9 @@ class RabbitMQNodes(Processes):
         if tls is not None:
             self.tls_ports.append(free_port())
             configuration += TLS.format(port=self.tls_ports[-1], files=tls)
+        if name in self.management_ports:
+            configuration += MANAGEMENT.format(port=self.management_ports[name])
+            (directory / "plugins").write_text("[rabbitmq_management].\n")
         (directory / f"{name}.conf").write_text(configuration)
         settings = {
             "RABBITMQ_NODENAME": f"{name}@localhost",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_amqp_ports, warn_of_login
+from sybline.cli.dev.cluster import DevError, DevOptions, plan_cluster, warn_of_login, warn_of_ports
 from sybline.cli.dev.processes import MemberPlan
 from sybline.cli.main import main
 from sybline.config import load_settings
@@ -76,6 +76,8 @@ def standard(options: DevOptions, monkeypatch: pytest.MonkeyPatch) -> int:
     monkeypatch.setattr("sybline.cli.dev.cluster.CLIENT_PORT", options.grpc_port)
     monkeypatch.setattr("sybline.limits.AMQP_PORT_DEFAULT", options.grpc_port + 5)
     monkeypatch.setattr("sybline.limits.AMQPS_PORT_DEFAULT", options.grpc_port + 4)
+    monkeypatch.setattr("sybline.limits.MANAGEMENT_PORT_DEFAULT", options.grpc_port + 25)
+    monkeypatch.setattr("sybline.limits.MANAGEMENT_TLS_PORT_DEFAULT", options.grpc_port + 24)
     return options.grpc_port + 5
 
 
@@ -84,7 +86,7 @@ def amqp_ports(options: DevOptions) -> tuple[list[int | None], list[str]]:
     members = plan(options, {"SYBLINE_LISTEN__AMQP_PORT": "7979"})
     ports = [load_settings(None, member.environment).settings.amqp_port for member in members]
     assert [member.amqp_address for member in members] == [f"127.0.0.1:{port}" for port in ports]
-    return ports, list(warn_of_amqp_ports(options, members))
+    return ports, list(warn_of_ports(options, members))
 
 
 def test_members_serve_amqp_from_the_standard_port_on_or_from_the_given_one(options: DevOptions, standard: int) -> None:
@@ -98,6 +100,17 @@ def test_a_standard_amqp_port_in_use_is_replaced_with_a_warning(options: DevOpti
         (first, *others), warnings = amqp_ports(options)
     assert (first != standard, others) == (True, [standard + 1, standard + 2])
     assert warnings == [f"port {standard} is in use: member 1 serves AMQP at 127.0.0.1:{first}; see --amqp-port"]
+
+
+def test_a_standard_management_port_in_use_is_replaced_with_a_warning(options: DevOptions, standard: int) -> None:
+    wanted = standard + 20
+    with socket.create_server(("127.0.0.1", wanted)):
+        members = plan(options)
+    first, *others = (load_settings(None, member.environment).settings.management_port for member in members)
+    assert others == [wanted + 1, wanted + 2]
+    assert list(warn_of_ports(options, members)) == [
+        f"port {wanted} is in use: member 1 serves management at 127.0.0.1:{first}; see --management-port"
+    ]
 
 
 def test_amqp_leaves_its_standard_ports_to_other_options(options: DevOptions, standard: int) -> None:
@@ -187,9 +200,9 @@ def test_settings_of_the_shell_reach_members_unless_they_are_decided_here(option
     assert first.environment["PATH"] == "/bin"
 
 
-@pytest.mark.parametrize("option", ["grpc", "http", "peer", "amqp"])
+@pytest.mark.parametrize("option", ["grpc", "http", "peer", "amqp", "management"])
 def test_a_port_in_use_is_named_with_its_option(options: DevOptions, option: str) -> None:
-    options = replace(options, amqp_port=options.grpc_port + 5)
+    options = replace(options, amqp_port=options.grpc_port + 5, management_port=options.grpc_port + 25)
     port = getattr(options, f"{option}_port") + 1
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", port))

@@ -79,6 +79,7 @@ NEEDS = {  # keys that mean nothing alone
     "tls.peer_key_file": {"tls.peer_cert_file": "/peers/tls.crt"},
     "metrics.require_client_cert": {"tls.enabled": "true"},
     "listen.amqp_port": {"amqp.enabled": "true"},
+    "listen.management_port": {"management.enabled": "true"},
 }
 VALUES = {  # as written: as shown again
     "development": ("yes", "true"),
@@ -160,6 +161,8 @@ VALUES = {  # as written: as shown again
     "amqp.consumer_timeout_s": ("7200", "7200"),
     "listen.amqp_port": ("6672", "6672"),
     "grpc.engine": ("grpcio", "grpcio"),
+    "management.enabled": ("on", "true"),
+    "listen.management_port": ("16672", "16672"),
     "grpc.reflection": ("no", "false"),
     "grpc.connection_age_s": ("60", "60"),
     "grpc.drain_s": ("120", "120"),
@@ -238,6 +241,8 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({"RAFT_PORT": "7878"}, "listen.http_port, RAFT_PORT: both are 7878"),
         ({**AMQP, "SERVER_PORT": "5672"}, "SERVER_PORT, listen.amqp_port: both are 5672"),
         ({AMQP_PORT: "6672"}, f"{AMQP_PORT}: has no effect without amqp.enabled"),
+        ({"SYBLINE_LISTEN__MANAGEMENT_PORT": "16672"}, "has no effect without management.enabled"),
+        ({"SYBLINE_MANAGEMENT__ENABLED": "true", "SERVER_PORT": "15672"}, "listen.management_port: both are 15672"),
         ({**AMQP, AMQP_PORT: "0"}, f"{AMQP_PORT}: '0' is not allowed; allowed: a port from 1 to 65535"),
         ({"SYBLINE_AMQP__VIRTUAL_HOST": "a b"}, "VIRTUAL_HOST: 'a b' is not allowed; allowed: 1 to 255 printable"),
         ({"SYBLINE_AMQP__MAX_CONNECTIONS": "50001"}, "'50001' is not allowed; allowed: a whole number from 1 to 50000"),

@@ -4,10 +4,11 @@ from typing import Final
 
 from sybline.amqp.bindings import add_binding, remove_binding
 from sybline.amqp.context import Client
-from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
+from sybline.amqp.declarations import check_equivalent
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp_codec import arguments, methods
+from sybline.amqp_codec.declarations import read_declaration, write_declaration
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.service.visibility import uses_messages

@@ -9,12 +9,13 @@ from typing import Any, Final
 from sybline import limits
 from sybline.amqp.bindings import add_binding, propose_removal, remove_binding
 from sybline.amqp.context import Client
-from sybline.amqp.declarations import check_equivalent, read_declaration, write_declaration
+from sybline.amqp.declarations import check_equivalent
 from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.locks import outwait_owner
 from sybline.amqp.misspellings import warn_of_arguments
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
+from sybline.amqp_codec.declarations import read_declaration, write_declaration
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.declarations import read_options

@@ -164,6 +164,28 @@ def _read_dead_letter_target(arguments: Mapping[str, object]) -> dict[str, Any]:
     }
 
 
+def from_queue_options(options: QueueOptions) -> dict[str, object]:
+    """Return the arguments that come closest to the options of a queue that was not declared over AMQP."""
+    messages = None if options.max_messages == limits.QUEUE_NUMBER_MAX else options.max_messages
+    is_limited = messages is not None or options.max_bytes
+    has_target = options.dead_letter_exchange or options.dead_letter_routing_key
+    exchange = "" if options.dead_letter_exchange == BY_QUEUE_NAME else options.dead_letter_exchange
+    key = "" if options.empty_dead_letter_routing_key else options.dead_letter_routing_key or None
+    found = {
+        "x-message-ttl": options.message_ttl_ms or None,
+        "x-expires": options.expires_ms or None,
+        "x-max-length": messages,
+        "x-max-length-bytes": options.max_bytes or None,
+        "x-overflow": "reject-publish" if is_limited and options.overflow != "drop_oldest" else None,
+        "x-dead-letter-exchange": exchange if has_target else None,
+        "x-dead-letter-routing-key": key,
+        "x-max-priority": options.max_priority or None,
+        "x-single-active-consumer": options.single_active_consumer or None,
+        "x-delivery-limit": options.max_attempts - 1 if options.max_attempts else None,
+    }
+    return {name: value for name, value in found.items() if value is not None}
+
+
 def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:
     """Return the kind of an exchange. Every exchange can delay, so a delayed one is only its `x-delayed-type`.
 

@@ -1,18 +1,20 @@
-"""Builds a member's HTTP listeners: the port for health and metrics, and the optional port for REST alone."""
+"""Builds a member's HTTP listeners: the port for health and metrics, and the optional ones for REST and management."""
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from functools import partial
 
 import structlog
 
 from sybline import limits
 from sybline.api.server import ApiServer
+from sybline.app.management_listener import build_management
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
 from sybline.definitions.routes import definition_routes, describe_definitions
 from sybline.http.app import Health, build_app
 from sybline.http.server import HttpServer
+from sybline.replication.resource_watch import ResourceUse
 from sybline.rest.app import RestApi
 from sybline.rest.errors import ERROR_HANDLERS
 from sybline.telemetry.metrics import Metrics
@@ -31,10 +33,11 @@ class HttpListeners:
         *,
         metrics: Metrics,
         health: Health,
+        resources: Callable[[], ResourceUse],
         capacity: int,
         tls: Callable[[], ssl.SSLContext] | None,
     ) -> None:
-        """`capacity` is the connection limit of each REST port."""
+        """`capacity` is the connection limit of each port that serves an API."""
         self._live = live
         self._settings = settings = live.effective  # as of the start
         self.rest = RestApi(
@@ -47,21 +50,25 @@ class HttpListeners:
         )
         build = partial(build_app, metrics=metrics, health=health, error_handlers=ERROR_HANDLERS)
         listen = settings.listen
+        serve = partial(HttpServer, host=listen.host, capacity=capacity, tls=tls)
         app = build(
             metrics_need_certificate=settings.metrics.require_client_cert,
             more=self.rest.mount(self._why_no_rest_on_http_port) if settings.rest.enabled else (),
         )
-        self.servers = [HttpServer(app, listen.host, listen.http_port, purpose="HTTP", capacity=capacity, tls=tls)]
-        self._rest_only: HttpServer | None = None
+        self.servers = [serve(app, port=listen.http_port, purpose="HTTP")]
         if settings.rest.enabled and listen.rest_port is not None:
             app = build(serves_metrics=False, more=self.rest.mount())
-            self._rest_only = HttpServer(app, listen.host, listen.rest_port, purpose="REST", capacity=capacity, tls=tls)
-            self.servers.append(self._rest_only)
+            self.servers.append(serve(app, port=listen.rest_port, purpose="REST"))
+        self.background: list[Callable[[], Coroutine[None, None, None]]] = []  # To run while the member is ready.
+        if settings.management_port is not None:
+            management, sample = build_management(settings, api.services, self.rest.requests, resources, build)
+            self.servers.append(serve(management, port=settings.management_port, purpose="the management API"))
+            self.background.append(sample)
 
-    def close_rest_port(self) -> None:
-        """Accept no more connections on the REST port. The other port serves probes until the member has stopped."""
-        if self._rest_only is not None:
-            self._rest_only.stop_listening()
+    def close_api_ports(self) -> None:
+        """Accept no more connections, except on the first port, which serves probes until the member has stopped."""
+        for server in self.servers[1:]:
+            server.stop_listening()
 
     def _why_no_rest_on_http_port(self) -> str:
         if self._live.effective.rest.on_http_port:
@@ -72,10 +79,9 @@ class HttpListeners:
 
 
 def count_rest_ports(settings: Settings) -> int:
-    """Return how many ports may serve REST."""
-    if not settings.rest.enabled:
-        return 0
-    return 1 if settings.listen.rest_port is None else 2
+    """Return how many ports may serve REST or the management API."""
+    rest = 1 if settings.listen.rest_port is None else 2
+    return rest * settings.rest.enabled + settings.management.enabled
 
 
 def fit_rest_connections(settings: Settings) -> int:

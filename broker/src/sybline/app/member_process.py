@@ -160,6 +160,7 @@ class MemberProcess:
             supervise(self._takeover.follow(), name="configuration for the cluster", die=end_process),
             supervise(self._given_passwords.follow(), name="passwords of the definitions file", die=end_process),
             supervise(log_overridden_settings(self._list_overridden), name="differences of settings", die=end_process),
+            *(supervise(run(), name="HTTP background work", die=end_process) for run in self._http.background),
         ]
         log.info("member_ready", member=self._member.status().member)
         await self._administrator.compare()
@@ -213,7 +214,7 @@ class MemberProcess:
             log.info("leadership_handed_over", done=moved)
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
-        self._http.close_rest_port()
+        self._http.close_api_ports()
         await self._api.services.directory.withdraw()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
         amqp = () if self._amqp is None else (self._amqp.drain(left_s),)
@@ -266,6 +267,7 @@ class MemberProcess:
             self._api,
             metrics=self._metrics,
             health=self,
+            resources=lambda: self._member.resources,
             capacity=self._rest_capacity,
             tls=None if self._tls is None else self._tls.http_context,
         )

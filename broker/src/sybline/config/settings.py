@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr
 from pydantic.fields import FieldInfo
 
 from sybline import limits
-from sybline.addresses import default_amqp_port
+from sybline.addresses import default_amqp_port, default_management_port
 from sybline.config import values
 
 PREFIX: Final = "SYBLINE_"  # The prefix of every environment variable.
@@ -84,6 +84,10 @@ class ListenSection(Section):
     )
     amqp_port: values.OptionalPort = Field(
         default=None, description="Port for AMQP clients, with `amqp.enabled`. Defaults to 5672, or 5671 with TLS."
+    )
+    management_port: values.OptionalPort = Field(
+        default=None,
+        description="Port of the management API, with `management.enabled`. Defaults to 15672, or 15671 with TLS.",
     )
     peer_port: values.Port = Field(default=1111, description="Port for traffic between members.")
 
@@ -312,7 +316,8 @@ class RestSection(Section):
     )
     max_connections: values.RestConnections = Field(
         default=limits.REST_CONNECTIONS_DEFAULT,
-        description="Maximum open connections on each REST port. Further connections get 503.",
+        description="Maximum open connections on each REST port, and on the management port. Further connections "
+        "get 503.",
     )
     origins: values.Origins = Field(
         default="*", description="Origins that may call the REST API from a browser (CORS)."
@@ -332,6 +337,12 @@ class AmqpSection(Section):
         description="How long a message may stay unacked before its channel is closed; 0 means no timeout. The "
         "argument `x-consumer-timeout` of a queue or a consumer overrides it.",
     )
+
+
+class ManagementSection(Section):
+    """RabbitMQ's management HTTP API."""
+
+    enabled: values.Flag = Field(default=False, description="Serve RabbitMQ's tools on `listen.management_port`.")
 
 
 class GrpcSection(Section):
@@ -393,6 +404,7 @@ class Settings(Section):
     metrics: MetricsSection = MetricsSection()
     rest: RestSection = RestSection()
     amqp: AmqpSection = AmqpSection()
+    management: ManagementSection = ManagementSection()
     grpc: GrpcSection = GrpcSection()
     log: LogSection = LogSection()
 
@@ -402,6 +414,13 @@ class Settings(Section):
         if not self.amqp.enabled:
             return None
         return self.listen.amqp_port or default_amqp_port(has_tls=self.tls.enabled)
+
+    @property
+    def management_port(self) -> int | None:
+        """Return the port of the management API, or None if it is off."""
+        if not self.management.enabled:
+            return None
+        return self.listen.management_port or default_management_port(has_tls=self.tls.enabled)
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,6 +48,7 @@ def _check_ports(settings: Settings, name_of: Names) -> Iterator[Problem]:
         "listen.http_port": listen.http_port,
         "listen.rest_port": listen.rest_port,
         "listen.amqp_port": settings.amqp_port,
+        "listen.management_port": settings.management_port,
         "listen.peer_port": listen.peer_port,
     }
     for one, other in combinations(ports, 2):
@@ -56,11 +57,12 @@ def _check_ports(settings: Settings, name_of: Names) -> Iterator[Problem]:
                 f"{name_of(one)}, {name_of(other)}: both are {ports[one]}; allowed: a different port for each",
                 frozenset({one, other}),
             )
-    if listen.amqp_port is not None and not settings.amqp.enabled:
-        yield Problem(
-            f"{name_of('listen.amqp_port')}: has no effect without amqp.enabled; set that to true, or remove the port",
-            frozenset({"listen.amqp_port", "amqp.enabled"}),
-        )
+    for port, switch in (("listen.amqp_port", "amqp.enabled"), ("listen.management_port", "management.enabled")):
+        if value_of(settings, port) is not None and not value_of(settings, switch):
+            yield Problem(
+                f"{name_of(port)}: has no effect without {switch}; set that to true, or remove the port",
+                frozenset({port, switch}),
+            )
 
 
 def _check_peers(settings: Settings, name_of: Names) -> Iterator[Problem]:

@@ -7,7 +7,7 @@ notes of a barrier (`ReplicatedLog.barrier`). A leader of release 0.2.0 ignores 
 
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec import DecodeError, Struct, msgpack
 
@@ -19,6 +19,8 @@ _REPORTED_MAX: Final = 50_000  # consumers; those with the oldest reports are dr
 _REPORT: Final = b"C"
 _QUERY: Final = b"L"
 _COUNT: Final = b"N"
+_COUNT_ALL: Final = b"M"
+_T = TypeVar("_T")
 _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind and the header of the list.
 
 
@@ -44,6 +46,7 @@ class ConsumerInfo(Struct, array_like=True):
 
 _consumers: Final = msgpack.Decoder(list[ConsumerInfo])
 _counts: Final = msgpack.Decoder(tuple[str, int])
+_all_counts: Final = msgpack.Decoder(list[tuple[str, int]])
 _queries: Final = msgpack.Decoder(tuple[str, bytes])
 
 
@@ -63,13 +66,23 @@ def count_note(queue: str, member: int) -> bytes:
     return _COUNT + msgpack.encode((queue, member))
 
 
+def count_all_note(after: str, member: int) -> bytes:
+    """Like `count_note`, for the next queues that have such streams, in the order of their names, after `after`."""
+    return _COUNT_ALL + msgpack.encode((after, member))
+
+
+def read_counts(note: bytes) -> list[tuple[str, int]]:
+    """Return the queues and counts in the response to `count_all_note`. The list is empty if there are no more."""
+    return _all_counts.decode(note) if note else []
+
+
 def read_response(note: bytes) -> list[ConsumerInfo]:
     """Return the consumers in the response to a query. The list is empty if there are no more."""
     return _consumers.decode(note) if note else []
 
 
-def _batches(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
-    batch: list[ConsumerInfo] = []
+def _batches(consumers: Iterable[_T]) -> Iterator[bytes]:
+    batch: list[_T] = []
     size = 0
     for consumer in consumers:
         own_size = len(msgpack.encode(consumer))
@@ -101,6 +114,8 @@ class ReportedConsumers:
                 return self._query(*_queries.decode(body))
             elif kind == _COUNT:
                 return self._count(*_counts.decode(body)).to_bytes(4)
+            elif kind == _COUNT_ALL:
+                return self._count_all(*_counts.decode(body))
         except (DecodeError, UnicodeDecodeError):
             pass  # An exception in this hook would stop the leader.
         return b""
@@ -122,6 +137,10 @@ class ReportedConsumers:
     def _count(self, queue: str, member: int) -> int:
         self._expire()
         return sum([each.is_counted and each.member != member for each in self._by_queue.get(queue, {}).values()])
+
+    def _count_all(self, after: str, member: int) -> bytes:
+        counts = ((queue, self._count(queue, member)) for queue in sorted(self._by_queue) if queue > after)
+        return next(_batches(each for each in counts if each[1]), b"")
 
     def _remove(self, queue: str, consumer: bytes) -> None:
         if self._reports.pop((queue, consumer), None) is not None:

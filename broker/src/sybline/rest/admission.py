@@ -1,8 +1,7 @@
-"""Decides whether a REST request is served on its port at this moment, and lets requests finish before a shutdown."""
+"""Decides whether a REST request is served on its port at this moment, and sends its response."""
 
-import asyncio
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
@@ -10,42 +9,12 @@ from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
-from sybline.http.server import take_slot
+from sybline.http.admission import RequestsInFlight
 from sybline.rest.calls import AFTER_RESPONSE
 from sybline.rest.errors import error_response
 from sybline.service.errors import CallError, Word, call_error
 
-_RETRY_S: Final = 1.0
 _CHUNK_BYTES: Final = 256 * limits.KIB
-
-
-class RequestsInFlight:
-    """The REST requests in flight on all ports of a member."""
-
-    def __init__(self) -> None:
-        self.unavailable_because = "starting"  # "" while requests are served
-        self._count = 0
-        self._none_left = asyncio.Event()
-        self._none_left.set()
-
-    def open(self) -> None:
-        """Serve requests from now on."""
-        self.unavailable_because = ""
-
-    async def drain(self, timeout_s: float) -> None:
-        """Reject new requests, and wait up to `timeout_s` seconds for those in flight."""
-        self.unavailable_because = "shutting down"
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._none_left.wait(), timeout_s)
-
-    def __enter__(self) -> None:
-        self._count += 1
-        self._none_left.clear()
-
-    def __exit__(self, *_: object) -> None:
-        self._count -= 1
-        if not self._count:
-            self._none_left.set()
 
 
 class RestAdmission:
@@ -71,14 +40,7 @@ class RestAdmission:
     def _find_obstacle(self, request: Request) -> CallError | None:
         if reason := self._closed_because():
             return call_error("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
-        if reason := self._requests.unavailable_because:
-            return call_error(
-                "UNAVAILABLE", "this member is {}", Word(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
-            )
-        if not take_slot(request):
-            text = "this member has reached its limit of REST connections (rest.max_connections)"
-            return call_error("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
-        return None
+        return self._requests.find_obstacle(request)
 
 
 async def _send_in_chunks(send: Send, message: Message) -> None:

@@ -15,8 +15,9 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Mount, Route
 
 from sybline import limits
+from sybline.http.admission import RequestsInFlight
 from sybline.http.server import has_certificate
-from sybline.rest.admission import RequestsInFlight, RestAdmission
+from sybline.rest.admission import RestAdmission
 from sybline.rest.by_path import describe_path_routes, path_routes
 from sybline.rest.calls import (
     SERVICES,

@@ -13,7 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 from starlette.requests import ClientDisconnect, Request
 
 from sybline import limits
-from sybline.rest.authorization import Authorization, read_authorization
+from sybline.http.authorization import Authorization, read_authorization
 from sybline.rest.operations import API_HEADERS
 from sybline.service.call import HttpContext
 from sybline.service.errors import BYTES_MAX, CallError, call_error

@@ -5,7 +5,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sybline.rest.authorization import AuthorizationError, challenge
+from sybline.http.authorization import AuthorizationError, challenge
 from sybline.rest.calls import status_of
 from sybline.service.errors import CallError
 from sybline.service.password_callers import WRONG_PASSWORD

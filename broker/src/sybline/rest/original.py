@@ -16,7 +16,7 @@ from starlette.routing import Route
 
 from sybline.auth.role_documents import write_role_document
 from sybline.client.listing import list_all
-from sybline.rest.authorization import AuthorizationError
+from sybline.http.authorization import AuthorizationError
 from sybline.rest.calls import (
     Dispatch,
     HttpCall,

@@ -18,8 +18,10 @@ from msgspec import structs
 from sybline.delivery.consumer_reports import (
     REPORT_INTERVAL_S,
     ConsumerInfo,
+    count_all_note,
     count_note,
     query_note,
+    read_counts,
     read_response,
     report_notes,
 )
@@ -174,6 +176,22 @@ class ConsumerDirectory:
         """
         note = count_note(queue, self._log.status().member)
         elsewhere = int.from_bytes(await self._log.barrier(deadline_s=call.remaining_s(), note=note))
+        return self._count(queue, elsewhere)
+
+    async def count_all_streams(self, call: Call) -> Callable[[str], int]:
+        """Return a function that is like `count_streams` for any queue. It costs a barrier for each hundred or so.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        elsewhere: dict[str, int] = {}
+        after, member = "", self._log.status().member
+        while batch := read_counts(await self._ask_leader(count_all_note(after, member), call.remaining_s())):
+            elsewhere.update(batch)
+            after = batch[-1][0]
+        return lambda queue: self._count(queue, elsewhere.get(queue, 0))
+
+    def _count(self, queue: str, elsewhere: int) -> int:
         machine = self._machine()
         subscribed = machine.subscription_count(queue)
         if subscribed or machine.tracks_consumers(queue):

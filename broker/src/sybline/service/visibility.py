@@ -19,6 +19,11 @@ def uses_messages(machine: StateMachine, user: str) -> bool:
     return any(machine.permits(user, action) for action in (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES))
 
 
+def sees_exchange(machine: StateMachine, user: str, exchange: str) -> bool:
+    """Return whether a user may see an exchange."""
+    return manages(machine, user, exchange) or machine.may_bind_to(user, exchange)
+
+
 def sees_queue(machine: StateMachine, user: str, queue: str) -> bool:
     """Return whether a user may see a queue."""
     return manages(machine, user, queue) or any(machine.permits(user, action, queue) for action in _USING)

@@ -3,8 +3,10 @@
 A result may be stale unless the caller has waited for a read barrier. Results are copies, never parts of the state.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
+from operator import attrgetter
+from typing import Final, TypeAlias
 
 from msgspec import Struct, structs
 
@@ -64,6 +66,12 @@ class QueueStats(Struct, frozen=True):
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
     excluded_bytes: int = 0  # the part of `bytes` that does not count toward `max_bytes` (Q-2)
+
+
+MessageTotals: TypeAlias = tuple[int, ...]  # The published, delivered, acked and redelivered messages of a queue.
+totals_of: Final[Callable[[QueueCounters], MessageTotals]] = attrgetter(
+    "published", "delivered", "settled", "redelivered"
+)
 
 
 class Unacked(Struct, frozen=True):
@@ -290,6 +298,10 @@ class StateReads:
     def queue_stats(self) -> Iterator[QueueStats]:
         """Yield all queues in the order of their creation."""
         return map(_stats, self._state.queues.values())
+
+    def message_totals(self) -> dict[int, MessageTotals]:
+        """Return the totals of all queues at one moment, by their numbers. It is much faster than `queue_stats`."""
+        return {queue.number: totals_of(queue.counted) for queue in self._state.queues.values()}
 
     def body_bytes(self) -> int:
         """Return the bytes of all bodies that queues hold; one in several queues counts in each."""

@@ -87,6 +87,24 @@ class ExchangeReads:
                 own = exchanges.named[name].own_bindings()
                 yield from islice(own, bisect_right(own, after), None)
 
+    def bindings_from(self, exchange: str) -> tuple[Binding, ...]:
+        """Return the bindings whose source is a named exchange, sorted."""
+        found = self._state.exchanges.named.get(exchange)
+        return () if found is None else found.own_bindings()
+
+    def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
+        """Return the bindings of a queue or an exchange to named exchanges, sorted."""
+        return self._state.exchanges.bindings_to(destination, to_exchange=to_exchange)
+
+    def routing_keys_of(self, queue: str) -> list[str]:
+        """Return the routing keys of a queue, sorted; none if it is unknown."""
+        found = self._state.queues.get(queue)
+        return [] if found is None else sorted(found.keys)
+
+    def has_binding_arguments(self, binding: Binding) -> bool:
+        """Return whether a binding is known to have been made with arguments (R-10)."""
+        return any(self._state.exchanges.bindings.get(binding) or ())
+
     def may_bind_to(self, user: str, exchange: str) -> bool:
         """Return whether a role of an existing user allows bindings to some routing key of an exchange."""
         return topology_access.may_bind_to(self._state, user, exchange)

@@ -83,6 +83,11 @@ class SubscriptionReads:
         """Return the sessions of the connections of a member process (S-13)."""
         return [Caller(each.user, each.consumer) for each in self._state.sessions.connections_of(process)]
 
+    def connections(self, user: str = "") -> list[bytes]:
+        """Return the sessions of the open connections of one user or of all, in the order in which they were opened."""
+        sessions = self._state.sessions.of_user(user) if user else self._state.sessions
+        return [each.consumer for each in sessions if each.connection is not None and each.tokens]
+
     def connection_of(self, consumer: bytes) -> listing.ListedConnection | None:
         """Return the open connection that has this session for itself or for one of its consumers."""
         return listing.connection_of(self._state, consumer)

@@ -17,7 +17,7 @@ from sybline.service.validation import (
     check_queue_name,
     invalid,
 )
-from sybline.service.visibility import manages, sees_queue
+from sybline.service.visibility import manages, sees_exchange, sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.queues.exchanges import Binding
@@ -80,8 +80,7 @@ class ExchangeAdministration:
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
 
     def _sees(self, call: Call, name: str) -> bool:
-        machine, user = self._machine(), call.caller.user
-        return manages(machine, user, name) or machine.may_bind_to(user, name)
+        return sees_exchange(self._machine(), call.caller.user, name)
 
     def _describe(self, name: str) -> pb.Exchange:
         found = self._machine().exchange(name)

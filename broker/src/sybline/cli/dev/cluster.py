@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from sybline import limits
-from sybline.addresses import CLIENT_PORT, default_amqp_port
+from sybline.addresses import CLIENT_PORT, default_amqp_port, default_management_port
 from sybline.auth.first_admin import load_or_create_password_file, read_password_file
 from sybline.cli.dev.guest import GUEST, marker_path
 from sybline.cli.dev.processes import MemberPlan
@@ -32,6 +32,9 @@ HOSTS = (HOST, "localhost")  # in certificates
 CLUSTER_ID = "sybline-dev"
 CERTIFICATE_DAYS = 365
 ADMIN = "sybline"
+AMQP_PORT, MANAGEMENT_PORT = "listen.amqp_port", "listen.management_port"
+# RabbitMQ may be using these ports. By setting: what the port serves, and its standard number.
+_STANDARD_PORTS = {AMQP_PORT: ("AMQP", default_amqp_port), MANAGEMENT_PORT: ("management", default_management_port)}
 
 
 class DevError(Exception):
@@ -53,6 +56,7 @@ class DevOptions:
     rest_port: int | None = None
     on_all_interfaces: bool = False
     amqp_port: int | None = None  # None means the standard port if possible, and otherwise any free one.
+    management_port: int | None = None  # like `amqp_port`
     with_guest: bool = False
 
     @property
@@ -67,18 +71,18 @@ class DevOptions:
             "listen.http_port": self.http_port + member - 1,
             "listen.peer_port": self.peer_port + member - 1,
             **({} if self.rest_port is None else {"listen.rest_port": self.rest_port + member - 1}),
-            **({} if self.amqp_port is None else {"listen.amqp_port": self.amqp_port + member - 1}),
+            **({} if self.amqp_port is None else {AMQP_PORT: self.amqp_port + member - 1}),
+            **({} if self.management_port is None else {MANAGEMENT_PORT: self.management_port + member - 1}),
         }
 
-    def preferred_amqp_port(self, member: int) -> int | None:
-        """Return the AMQP port that a member gets if it is free, or None if any port will do.
+    def preferred_port(self, key: str, member: int) -> int | None:
+        """Return the AMQP or management port that a member gets if it is free, or None if any port will do.
 
         Only the cluster on the default gRPC port tries the standard ports. Otherwise clusters that start side by side
         would all find them free.
         """
-        if self.amqp_port is not None:
-            return self.amqp_port + member - 1
-        return default_amqp_port(has_tls=self.with_tls) + member - 1 if self.grpc_port == CLIENT_PORT else None
+        standard = _STANDARD_PORTS[key][1](has_tls=self.with_tls) + member - 1
+        return self.ports(member).get(key, standard if self.grpc_port == CLIENT_PORT else None)
 
 
 def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[MemberPlan]:
@@ -90,7 +94,7 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
     _check_ports(options)
     try:
         _check_guest_is_local(options)
-        amqp_ports = _choose_amqp_ports(options)
+        chosen = _choose_ports(options)
         options.directory.mkdir(parents=True, exist_ok=True)
         is_new = not _metadata_path(options).exists()
         if not is_new:
@@ -105,11 +109,10 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
         raise DevError(f"{options.directory} is not a directory") from error
     except OSError as error:
         raise DevError(f"{error.filename or options.directory}: {error.strerror}") from error
-    return [_plan(options, member, port, environment) for member, port in amqp_ports.items()]
+    return [_plan(options, member, ports, environment) for member, ports in chosen.items()]
 
 
-def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping[str, str]) -> MemberPlan:
-    ports = {**options.ports(member), "listen.amqp_port": amqp_port}
+def _plan(options: DevOptions, member: int, ports: Mapping[str, int], environment: Mapping[str, str]) -> MemberPlan:
     settings = {
         "development": "true",
         "member.bootstrap": "true",
@@ -126,6 +129,7 @@ def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping
         "listen.host": options.listen_host,
         **{key: str(port) for key, port in ports.items()},
         "amqp.enabled": "true",
+        "management.enabled": "true",
         "peer.secret_file": str(_secret_path(options)),
         "admin.username": ADMIN,
         "admin.password_file": str(_password_path(options)),
@@ -141,7 +145,8 @@ def _plan(options: DevOptions, member: int, amqp_port: int, environment: Mapping
         grpc_address=f"{HOST}:{ports['listen.grpc_port']}",
         http_address=f"{HOST}:{ports['listen.http_port']}",
         rest_address=f"{HOST}:{ports.get('listen.rest_port', ports['listen.http_port'])}",
-        amqp_address=f"{HOST}:{amqp_port}",
+        amqp_address=f"{HOST}:{ports[AMQP_PORT]}",
+        management_address=f"{HOST}:{ports[MANAGEMENT_PORT]}",
         log_path=options.directory / f"member-{member}.log",
         ca_path=_tls_path(options) / "ca-cert.pem" if options.with_tls else None,
         environment={
@@ -271,28 +276,28 @@ def _check_member_count(options: DevOptions) -> None:
         )
 
 
-def warn_of_amqp_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
-    """Yield a warning for each member that did not get its standard AMQP port."""
+def warn_of_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
+    """Yield a warning for each standard port that a member did not get."""
     for plan in plans:
-        preferred = options.preferred_amqp_port(plan.id)
-        if preferred is not None and plan.amqp_address != f"{HOST}:{preferred}":
-            yield f"port {preferred} is in use: member {plan.id} serves AMQP at {plan.amqp_address}; see --amqp-port"
+        for key, address in ((AMQP_PORT, plan.amqp_address), (MANAGEMENT_PORT, plan.management_address)):
+            preferred, service = options.preferred_port(key, plan.id), _STANDARD_PORTS[key][0]
+            if preferred is not None and address != f"{HOST}:{preferred}":
+                instead = f"member {plan.id} serves {service} at {address}"
+                yield f"port {preferred} is in use: {instead}; see {_option_of(key)}"
 
 
-def _choose_amqp_ports(options: DevOptions) -> dict[int, int]:
-    """Return the AMQP port of each member. A port that nobody asked for must not prevent the start."""
-    members = range(1, options.members + 1)
-    if options.amqp_port is not None:
-        return {member: options.ports(member)["listen.amqp_port"] for member in members}
-    reserved = {options.console_port, *(port for member in members for port in options.ports(member).values())}
-    chosen: dict[int, int] = {}
-    for member in members:
-        port = options.preferred_amqp_port(member)
-        # macOS lets a socket bind loopback while another listens on all addresses, and would divert RabbitMQ's clients.
-        if port is None or port in reserved or _why_not_free(HOST, port) or _why_not_free(ALL_INTERFACES, port):
-            port = _find_free_port(options.listen_host, reserved)
-        chosen[member] = port
-        reserved.add(port)
+def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
+    """Return all ports of each member. A port that nobody asked for must not prevent the start."""
+    chosen = {member: dict(options.ports(member)) for member in range(1, options.members + 1)}
+    reserved = {options.console_port, *(port for ports in chosen.values() for port in ports.values())}
+    for member, ports in chosen.items():
+        for key in sorted(_STANDARD_PORTS.keys() - ports.keys()):
+            port = options.preferred_port(key, member)
+            # macOS lets a socket bind loopback while another listens on all addresses, and would divert its clients.
+            if port is None or port in reserved or _why_not_free(HOST, port) or _why_not_free(ALL_INTERFACES, port):
+                port = _find_free_port(options.listen_host, reserved)
+            ports[key] = port
+            reserved.add(port)
     return chosen
 
 
@@ -304,13 +309,16 @@ def _find_free_port(host: str, reserved: set[int]) -> int:
         return _find_free_port(host, reserved) if port in reserved else port
 
 
+def _option_of(key: str) -> str:
+    return f"--{key.removeprefix('listen.').replace('_', '-')}"
+
+
 def _check_ports(options: DevOptions) -> None:
     problems: list[str] = []
     owners: dict[int, str] = {}
     for member in range(1, options.members + 1):
         for key, port in options.ports(member).items():
-            option = f"--{key.removeprefix('listen.').replace('_', '-')}"
-            problems += _check_port(options.listen_host, port, f"{option} of member {member}", owners)
+            problems += _check_port(options.listen_host, port, f"{_option_of(key)} of member {member}", owners)
     if problems:
         raise DevError("\n".join(problems))
 

@@ -89,6 +89,13 @@ def _add_ports(parser: argparse.ArgumentParser) -> None:
         f"{limits.AMQPS_PORT_DEFAULT} with --tls; a free port if that is in use, or with another --grpc-port)",
     )
     parser.add_argument(
+        "--management-port",
+        type=whole_number(1, limits.PORT_MAX),
+        metavar="P",
+        help=f"port of member 1 for RabbitMQ's management API, like --amqp-port (default: "
+        f"{limits.MANAGEMENT_PORT_DEFAULT}, or {limits.MANAGEMENT_TLS_PORT_DEFAULT} with --tls, or a free port)",
+    )
+    parser.add_argument(
         "--console-port",
         type=whole_number(0, limits.PORT_MAX),
         default=8080,
@@ -114,6 +121,7 @@ def run(arguments: argparse.Namespace) -> int:
         console_port=arguments.console_port,
         rest_port=arguments.rest_port,
         amqp_port=arguments.amqp_port,
+        management_port=arguments.management_port,
         on_all_interfaces=arguments.all_interfaces,
         with_guest=arguments.guest,
     )

@@ -43,6 +43,7 @@ class MemberPlan:
     http_address: str
     rest_address: str
     amqp_address: str
+    management_address: str
     log_path: Path
     environment: Mapping[str, str]
     ca_path: Path | None = None  # of the CA to trust; None without TLS
@@ -56,6 +57,11 @@ class MemberPlan:
     def rest_url(self) -> str:
         """Return the base URL of its REST API."""
         return f"{self._scheme}://{self.rest_address}/api/v1"
+
+    @property
+    def management_url(self) -> str:
+        """Return the base URL of its management API."""
+        return f"{self._scheme}://{self.management_address}/api"
 
     @property
     def _scheme(self) -> str:

@@ -17,11 +17,12 @@ from sybline.auth.first_admin import read_password_file
 from sybline.cli.dev.cluster import (
     ADMIN,
     ALL_INTERFACES,
+    AMQP_PORT,
     DevError,
     DevOptions,
     plan_cluster,
-    warn_of_amqp_ports,
     warn_of_login,
+    warn_of_ports,
 )
 from sybline.cli.dev.demo import DemoFailed, DemoRejected, show
 from sybline.cli.dev.guest import GUEST, GuestError, marker_path, reconcile_guest
@@ -40,7 +41,7 @@ def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo:
         for line in str(error).splitlines():
             _print_error(line)
         return 1
-    for warning in (*warn_of_login(options, os.environ), *warn_of_amqp_ports(options, plans)):
+    for warning in (*warn_of_login(options, os.environ), *warn_of_ports(options, plans)):
         _print_error(warning)
     fleet = Fleet(plans, report=_print_error)
     session = _Run(fleet, options, as_json=as_json, restart=restart, with_demo=with_demo)
@@ -78,7 +79,7 @@ class _Run:
         self._password_file = options.password_file
         self._console_host = options.listen_host if options.on_all_interfaces else _HOST
         self._console_port = options.console_port
-        self._has_any_amqp_port = options.preferred_amqp_port(1) is None
+        self._has_any_amqp_port = options.preferred_port(AMQP_PORT, 1) is None
         self._with_guest = options.with_guest
         self._guest_marker = marker_path(options.directory)
         self._as_json = as_json
@@ -179,6 +180,7 @@ class _Run:
                 "http": member.plan.http_address,
                 "rest": member.plan.rest_address,
                 "amqp": member.plan.amqp_address,
+                "management": member.plan.management_address,
                 "pid": member.pid,
             }
             for member in self._fleet.members.values()
@@ -208,6 +210,7 @@ class _Run:
                 ),
                 f"REST: {first.rest_url}",
                 f"AMQP: {amqp}{' (on a free port; --amqp-port sets it)' if self._has_any_amqp_port else ''}",
+                f"Management API: {first.management_url}",
                 *([f"Guest: user {GUEST}, password {GUEST}, from this machine only"] if self._with_guest else []),
                 f"Console: {console}, user {ADMIN}, password in {self._password_file}",
                 f"Logs: {first.log_path.with_name('member-*.log')}",

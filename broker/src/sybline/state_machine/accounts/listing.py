@@ -38,6 +38,7 @@ class ListedConnection(Struct, frozen=True):
 
     session: bytes
     info: ConnectionInfo
+    user: str
 
 
 class ListedSession(Struct, frozen=True):
@@ -95,7 +96,7 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
         session = state.sessions.get(session.parent)
     if session is None or session.connection is None:
         return None
-    return ListedConnection(session.consumer, session.connection)
+    return ListedConnection(session.consumer, session.connection, session.user)
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:

@@ -49,10 +49,10 @@ def read_authorization(request: Request) -> Authorization:
     return Authorization(password=(username, secret))
 
 
-def challenge(request: Request) -> dict[str, str]:
+def challenge(request: Request, realm: str = "Sybline") -> dict[str, str]:
     """Return the header for a 401. A browser is not asked for a password, so that it has none to remember."""
     is_browser = _is_from_browser(request) or "text/html" in request.headers.get("accept", "")
-    return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="Sybline"'}
+    return {"www-authenticate": f'{"Bearer" if is_browser else "Basic"} realm="{realm}"'}
 
 
 def _is_from_browser(request: Request) -> bool:

@@ -1,0 +1,52 @@
+"""Decides whether an API request is served at this moment, and lets requests finish before a shutdown."""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from starlette.requests import Request
+
+from sybline.http.server import take_slot
+from sybline.service.errors import CallError, Word, call_error
+
+_RETRY_S: Final = 1.0
+
+
+class RequestsInFlight:
+    """The API requests in flight on all HTTP ports of a member."""
+
+    def __init__(self) -> None:
+        self.unavailable_because = "starting"  # "" while requests are served
+        self._count = 0
+        self._none_left = asyncio.Event()
+        self._none_left.set()
+
+    def open(self) -> None:
+        """Serve requests from now on."""
+        self.unavailable_because = ""
+
+    async def drain(self, timeout_s: float) -> None:
+        """Reject new requests, and wait up to `timeout_s` seconds for those in flight."""
+        self.unavailable_because = "shutting down"
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._none_left.wait(), timeout_s)
+
+    def find_obstacle(self, request: Request) -> CallError | None:
+        """Return why a request cannot be served now, or None if it can."""
+        if reason := self.unavailable_because:
+            return call_error(
+                "UNAVAILABLE", "this member is {}", Word(reason), reason="NOT_APPLIED", retry_after_s=_RETRY_S
+            )
+        if not take_slot(request):
+            text = "this member has reached its limit of REST connections (rest.max_connections)"
+            return call_error("UNAVAILABLE", text, reason="OVERLOADED", retry_after_s=_RETRY_S)
+        return None
+
+    def __enter__(self) -> None:
+        self._count += 1
+        self._none_left.clear()
+
+    def __exit__(self, *_: object) -> None:
+        self._count -= 1
+        if not self._count:
+            self._none_left.set()

@@ -1,0 +1,61 @@
+"""Errors as RabbitMQ's management API has them: its status codes, and a body with `error` and `reason`."""
+
+from typing import Final
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from sybline.http.authorization import challenge
+from sybline.service.errors import CallError, build_text
+
+_REALM: Final = "RabbitMQ Management"  # Some clients send their password only to this realm.
+_ERRORS: Final = {
+    400: "bad_request",
+    401: "not_authorized",
+    404: "Object Not Found",
+    405: "method_not_allowed",
+    429: "too_many_requests",
+    501: "not_implemented",
+    503: "service_unavailable",
+}
+# RabbitMQ responds with 401 to a missing permission too.
+_STATUSES: Final = {
+    "UNAUTHENTICATED": 401,
+    "PERMISSION_DENIED": 401,
+    "NOT_FOUND": 404,
+    "RESOURCE_EXHAUSTED": 429,
+    "UNAVAILABLE": 503,
+    "DEADLINE_EXCEEDED": 503,
+}
+
+
+class ManagementError(Exception):
+    """An error for the client. Its reason is formatted by `build_text`."""
+
+    def __init__(self, status: int, template: str, *values: str | int, name: str = "") -> None:
+        """`name` is the field `error`, where RabbitMQ has a special one."""
+        super().__init__(build_text(template, *values))
+        self.status = status
+        self.name = name or _ERRORS[status]
+
+
+def not_found(kind: str, name: str) -> ManagementError:
+    """Return the error for an object that does not exist."""
+    return ManagementError(404, f"no {kind} {{}}", name)
+
+
+def error_response(request: Request, error: ManagementError | CallError) -> Response:
+    """Return the response for an error of this package or of the member's services."""
+    if isinstance(error, CallError):
+        status = _STATUSES.get(error.code, 400)
+        name, reason = _ERRORS[status], error.text
+        headers = {} if error.retry_after_s is None else {"retry-after": str(max(1, round(error.retry_after_s)))}
+    else:
+        status, name, reason, headers = error.status, error.name, str(error), {}
+    if status == 405:
+        headers["allow"] = "HEAD, GET"
+    if status == 401:
+        headers |= challenge(request, _REALM)
+    if status == 503:
+        headers["connection"] = "close"  # so that a retry can reach another member
+    return JSONResponse({"error": name, "reason": reason}, status, headers)

@@ -1,0 +1,122 @@
+"""Members as RabbitMQ's nodes, and its health checks. A member measures only its own resources.
+
+These routes need no leader, because they matter most when there is none.
+"""
+
+import os
+from contextlib import suppress
+from typing import Final
+
+from starlette.responses import Response
+
+from sybline.management.context import Json, ManagementRequest
+from sybline.management.errors import not_found
+from sybline.management.responses import respond, respond_with_list
+from sybline.replication.interface import MemberView
+from sybline.replication.pressure import Resource
+from sybline.service.consumers import member_names
+from sybline.state_machine.actions import Action
+from sybline.util.process import open_files, open_files_max
+
+_PREFIX: Final = "rabbit@"  # Tools put this before the host name that they are given.
+_OK: Final = {"status": "ok"}
+
+
+def list_node_names(request: ManagementRequest) -> dict[int, str]:
+    """Return the node name of each member, by id."""
+    return {member: _PREFIX + (name or str(member)) for member, name in member_names(request.log).items()}
+
+
+def node_of(names: dict[int, str], member: int) -> str:
+    """Return the node name of a member, which may have been removed."""
+    return names.get(member) or f"{_PREFIX}{member}"
+
+
+def own_node(request: ManagementRequest) -> str:
+    """Return the node name of this member."""
+    return node_of(list_node_names(request), request.log.status().member)
+
+
+async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
+    await request.admit(Action.MANAGE_CLUSTER)
+    names = list_node_names(request)
+    return {names[each.info.id]: each for each in request.log.membership().members}
+
+
+async def list_nodes(request: ManagementRequest) -> Response:
+    """List the members."""
+    nodes = await _find_nodes(request)
+    return await respond_with_list(request, sorted(nodes), lambda name: _show(request, name, nodes[name]))
+
+
+async def get_node(request: ManagementRequest) -> Response:
+    """Return one member."""
+    return respond(request, await _show_named(request))
+
+
+async def get_memory(request: ManagementRequest) -> Response:
+    """Return the memory of a member, if it is this one."""
+    used = (await _show_named(request)).get("mem_used")
+    return respond(request, {"memory": "not_available" if used is None else {"total": {"rss": used}}})
+
+
+async def _show_named(request: ManagementRequest) -> Json:
+    name, nodes = request.path["node"], await _find_nodes(request)
+    if name not in nodes:
+        raise not_found("node", name)
+    return _show(request, name, nodes[name])
+
+
+def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
+    """Another member counts as running while this one is connected to it. Raft has no split brain to report."""
+    shown: Json = {"name": name, "type": "disc", "running": member.connected, "partitions": []}
+    if member.info.id != request.log.status().member:
+        return shown
+    context = request.context
+    use = context.resources()
+    with suppress(OSError):  # Counting needs a free descriptor.
+        shown["fd_used"] = open_files()
+    return shown | {
+        "running": True,
+        "os_pid": str(os.getpid()),
+        "uptime": round((context.services.parts.clock.monotonic_s() - context.started_s) * 1000),
+        "mem_used": use.memory_used_bytes,
+        **({"mem_limit": use.memory_high_mark_bytes} if use.memory_high_mark_bytes else {}),
+        "mem_alarm": Resource.MEMORY.value in use.short_of,
+        "disk_free": use.disk_free_bytes,
+        "disk_free_limit": use.disk_low_mark_bytes,
+        "disk_free_alarm": Resource.DISK.value in use.short_of,
+        "fd_total": open_files_max(),
+    }
+
+
+# --- health checks ---
+async def check_service(request: ManagementRequest) -> Response:
+    """Succeed if a leader confirms that this member is up to date."""
+    await request.catch_up()
+    return respond(request, _OK)
+
+
+async def check_local_alarms(request: ManagementRequest) -> Response:
+    """Fail on an alarm of this member."""
+    return _report_alarms(request, _find_local_alarms(request))
+
+
+async def check_alarms(request: ManagementRequest) -> Response:
+    """Fail on an alarm of this member, or on one of another member that blocks publishes."""
+    alarms = _find_local_alarms(request)
+    if (alarm := request.log.shortage()) is not None:
+        alarms.add((node_of(list_node_names(request), alarm.member), alarm.resource.value))
+    return _report_alarms(request, alarms)
+
+
+def _find_local_alarms(request: ManagementRequest) -> set[tuple[str, str]]:
+    short_of = request.context.resources().short_of
+    return {(own_node(request), each.value) for each in Resource if each.value in short_of}
+
+
+def _report_alarms(request: ManagementRequest, alarms: set[tuple[str, str]]) -> Response:
+    if not alarms:
+        return respond(request, _OK)
+    shown = [{"node": node, "resource": resource} for node, resource in sorted(alarms)]
+    return respond(request, {"status": "failed", "reason": "resource alarm(s) in effect", "alarms": shown}, 503)

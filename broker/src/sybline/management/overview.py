@@ -1,0 +1,88 @@
+"""The cluster as a whole: its overview, its name, its feature flags and its virtual host."""
+
+from dataclasses import asdict
+from typing import Final
+
+from starlette.responses import Response
+
+from sybline.exchange_kinds import KINDS
+from sybline.management.clients import find_connections
+from sybline.management.context import Json, ManagementRequest
+from sybline.management.errors import not_found
+from sybline.management.exchanges import list_exchange_names
+from sybline.management.nodes import own_node
+from sybline.management.queues import QueueRoutes, list_queue_names
+from sybline.management.responses import respond, respond_with_list
+
+COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
+# NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work. It uses no stream.
+_FEATURE_FLAGS: Final = ("quorum_queue", "stream_queue")
+
+
+class OverviewRoutes:
+    """The handlers that sum up the queues. A user's sums have only what that user may see."""
+
+    def __init__(self, queues: QueueRoutes) -> None:
+        self._queues = queues
+
+    async def get_overview(self, request: ManagementRequest) -> Response:
+        await request.catch_up()
+        context, node = request.context, own_node(request)
+        connections, exchanges = len(find_connections(request)), len(await list_exchange_names(request))
+        queues = await list_queue_names(request)
+        consumers = await context.services.directory.count_all_streams(request.call)
+        counts, stats = await self._queues.sum_queues(request, queues)
+        consumer_sums = [sum(map(consumers, batch)) async for batch in context.batches(queues)]
+        shown = {
+            "product_name": "Sybline",
+            "product_version": context.version,
+            "rabbitmq_version": COMPATIBLE_VERSION,
+            "management_version": COMPATIBLE_VERSION,
+            "cluster_name": context.services.parts.cluster_id,
+            "node": node,
+            "disable_stats": False,
+            "rates_mode": "basic",
+            "exchange_types": [{"name": kind, "enabled": True} for kind in KINDS],
+            "listeners": [{"node": node, **asdict(each)} for each in context.listeners],
+            "object_totals": {
+                "queues": len(queues),
+                "exchanges": exchanges,
+                "connections": connections,
+                "consumers": sum(consumer_sums),
+            },
+            "queue_totals": counts,
+            "message_stats": stats,
+        }
+        return respond(request, shown)
+
+    async def list_vhosts(self, request: ManagementRequest) -> Response:
+        shown = {request.vhost: await self._show_vhost(request)}
+        return await respond_with_list(request, [*shown], shown.get, str)
+
+    async def get_vhost(self, request: ManagementRequest) -> Response:
+        return respond(request, await self._show_vhost(request))
+
+    async def _show_vhost(self, request: ManagementRequest) -> Json:
+        await request.catch_up()
+        counts, stats = await self._queues.sum_queues(request, await list_queue_names(request))
+        return {"name": request.vhost, "tracing": False, **counts, "message_stats": stats}
+
+
+async def get_cluster_name(request: ManagementRequest) -> Response:
+    """Return `member.cluster_id`."""
+    return respond(request, {"name": request.context.services.parts.cluster_id})
+
+
+async def list_feature_flags(request: ManagementRequest) -> Response:
+    """List the flags that tools require."""
+    return await respond_with_list(request, _FEATURE_FLAGS, lambda name: {"name": name, "state": "enabled"})
+
+
+async def get_policy(request: ManagementRequest) -> Response:
+    """Respond that a policy does not exist, as none does."""
+    raise not_found("policy", request.path["policy"])
+
+
+async def list_nothing(request: ManagementRequest) -> Response:
+    """List what a cluster never has, such as shovels. Monitors ask for that regardless."""
+    return await respond_with_list(request, list[Json](), dict)

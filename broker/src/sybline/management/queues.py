@@ -1,0 +1,127 @@
+"""Queues, and the sums of their figures."""
+
+from collections import Counter
+from collections.abc import Callable
+from functools import lru_cache
+from operator import add
+from typing import Final
+
+from starlette.responses import Response
+
+from sybline import limits
+from sybline.amqp_codec import arguments
+from sybline.amqp_codec.declarations import read_declaration
+from sybline.management.context import Json, ManagementRequest
+from sybline.management.errors import not_found
+from sybline.management.nodes import own_node
+from sybline.management.rates import NO_MESSAGES, MessageRates, Rates, show_message_stats
+from sybline.management.responses import respond, respond_with_list
+from sybline.queue_options import QueueOptions
+from sybline.service.error_mapping import forbidden
+from sybline.service.visibility import sees_queue
+from sybline.state_machine.actions import Action
+from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.queues.queue import QueueConfig
+from sybline.state_machine.read import QueueStats, totals_of
+
+_HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues for direct reply-to.
+
+
+def is_listed(request: ManagementRequest, queue: str) -> bool:
+    """Return whether the lists of a user have a queue."""
+    return not queue.startswith(_HIDDEN_PREFIX) and sees_queue(request.machine, request.user, queue)
+
+
+async def list_queue_names(request: ManagementRequest) -> list[str]:
+    """Return the names of the queues that the user may see, sorted."""
+    return await request.select(request.machine.queue_names(), lambda name: is_listed(request, name))
+
+
+def check_visible(request: ManagementRequest, queue: str) -> None:
+    """Check that the user may see a queue. Others do not learn whether it exists (A-2)."""
+    if not sees_queue(request.machine, request.user, queue):
+        raise forbidden(Action.PEEK_QUEUE, queue)
+
+
+class QueueRoutes:
+    """The handlers."""
+
+    def __init__(self, rates: MessageRates) -> None:
+        self._rates = rates
+
+    async def list_queues(self, request: ManagementRequest) -> Response:
+        await request.catch_up()
+        names, node = await list_queue_names(request), own_node(request)
+        consumers = await request.context.services.directory.count_all_streams(request.call)
+        return await respond_with_list(request, names, lambda name: self._show(request, name, node, consumers), str)
+
+    async def get_queue(self, request: ManagementRequest) -> Response:
+        name = request.path["queue"]
+        await request.catch_up()
+        check_visible(request, name)
+        if not request.machine.queue_number(name):
+            raise not_found("queue", name)
+        consumers = await request.context.services.directory.count_streams(request.call, name)
+        if (shown := self._show(request, name, own_node(request), lambda _: consumers)) is None:
+            raise not_found("queue", name)
+        return respond(request, shown)
+
+    def _show(self, request: ManagementRequest, name: str, node: str, consumers: Callable[[str], int]) -> Json | None:
+        machine = request.machine
+        if (queue := machine.queue(name)) is None:
+            return None
+        config = QueueConfig(queue.size, queue.retry_limit, bool(queue.dead_letters), queue.max_bytes)
+        return {
+            "name": name,
+            "vhost": request.vhost,
+            "node": node,  # Every member has every queue.
+            "state": "running",
+            **_show_options(machine.queue_declaration(name), config, queue.policy),
+            "consumers": consumers(name),
+            **_count_messages(queue),
+            "messages_delayed": queue.delayed + queue.scheduled,
+            "messages_dlx": queue.parked,
+            "message_bytes": queue.bytes,
+            "message_stats": show_message_stats(totals_of(queue.counters), self._rates.of(queue.number)),
+        }
+
+    async def sum_queues(self, request: ManagementRequest, names: list[str]) -> tuple[Json, Json]:
+        """Return the message counts and the `message_stats` of some queues together."""
+        counts = Counter(messages=0, messages_ready=0, messages_unacknowledged=0)
+        totals = NO_MESSAGES
+        rates: Rates | None = self._rates.of(0)  # No queue has this number.
+        async for batch in request.context.batches(names):
+            for queue in filter(None, map(request.machine.queue, batch)):
+                counts.update(_count_messages(queue))
+                totals = tuple(map(add, totals, totals_of(queue.counters)))
+                own = self._rates.of(queue.number)
+                rates = None if rates is None or own is None else tuple(map(add, rates, own))
+        return dict(counts), show_message_stats(totals, rates)
+
+
+def _count_messages(queue: QueueStats) -> dict[str, int]:
+    """As in RabbitMQ, a message that is not due yet does not count, so that no autoscaler starts a worker for it."""
+    return {
+        "messages": queue.ready + queue.leased,
+        "messages_ready": queue.ready,
+        "messages_unacknowledged": queue.leased,
+    }
+
+
+@lru_cache(maxsize=1_000)  # Most queues are alike.
+def _show_options(declaration: bytes, config: QueueConfig, policy: QueuePolicy) -> Json:
+    """Return the fields that come from a declaration. A queue that has none shows its options as arguments."""
+    options = QueueOptions.from_stored(config, dead_letters=config.dead_letter)
+    declared = read_declaration(declaration) or {
+        arguments.QUEUE_TYPE: "quorum",
+        **arguments.from_queue_options(options.with_defaults(QueueOptions.from_policy(policy))),
+    }
+    return {
+        "type": declared[arguments.QUEUE_TYPE],
+        "durable": declared.get("durable", True),
+        "auto_delete": policy.auto_delete,
+        "exclusive": policy.exclusive,
+        "arguments": {name: value for name, value in declared.items() if name.startswith("x-")},
+        "delivery_limit": options.max_attempts - 1 if options.max_attempts else "unlimited",
+        "effective_policy_definition": {},
+    }

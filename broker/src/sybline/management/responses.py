@@ -1,0 +1,134 @@
+"""Responses with the query parameters of RabbitMQ: `columns`, and for lists `sort`, `page` and the name filter.
+
+A list is made from keys, such as the names of queues. Its items are built and sent in batches, so that a long list
+neither pauses the loop nor stays in memory.
+"""
+
+import re
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import lru_cache
+from operator import itemgetter
+from typing import Any, Final, TypeVar
+
+from msgspec import json
+from pydantic_core import SchemaError, SchemaValidator, core_schema
+from starlette.responses import Response, StreamingResponse
+
+from sybline.management.context import Json, ManagementRequest
+from sybline.management.errors import ManagementError
+
+K = TypeVar("K")
+_JSON: Final = "application/json"
+_HEADERS: Final = {"cache-control": "no-cache"}
+_PAGE_SIZE_DEFAULT: Final = 100
+_PAGE_SIZE_MAX: Final = 500
+_FILTER_CHARACTERS_MAX: Final = 1_000
+_NUMBER: Final = re.compile(r"-?[0-9]{1,9}")
+
+
+def respond(request: ManagementRequest, shown: Json, status: int = 200) -> Response:
+    """Return the response with one object."""
+    return Response(json.encode(_pick(shown, _read_columns(request))), status, _HEADERS, _JSON)
+
+
+async def respond_with_list(
+    request: ManagementRequest,
+    keys: Sequence[K],
+    show: Callable[[K], Json | None],
+    name_of: Callable[[K], str] | None = None,
+) -> Response:
+    """Return the response with a list. `show` returns None for an item that has gone in the meantime.
+
+    Only a list with `name_of` has pages. As in RabbitMQ, only a page can be filtered by name.
+    """
+    total = len(keys)
+    paging = None if name_of is None else _read_paging(request)
+    if name_of is not None and paging is not None and request.query.get("name"):
+        matches = _build_filter(request.query["name"], is_regex=request.query.get("use_regex") == "true")
+        keys = await request.select(keys, lambda key: matches(name_of(key)))
+    keys = await _sort(request, keys, show)
+    opening, closing = b"[", b"]"
+    if paging is not None:
+        page, size = paging
+        counts = {"filtered_count": len(keys), "total_count": total, "page_count": -(-len(keys) // size)}
+        if page > max(1, counts["page_count"]):
+            raise ManagementError(400, "page {} is beyond the last one", page, name="page_out_of_range")
+        keys = keys[(page - 1) * size : page * size]
+        counts |= {"item_count": len(keys), "page": page, "page_size": size}
+        opening, closing = json.encode(counts)[:-1] + b',"items":[', b"]}"
+    return StreamingResponse(_encode(request, keys, show, opening, closing), 200, _HEADERS, _JSON)
+
+
+async def _encode(
+    request: ManagementRequest, keys: Sequence[K], show: Callable[[K], Json | None], opening: bytes, closing: bytes
+) -> AsyncIterator[bytes]:
+    columns, separator = _read_columns(request), b""
+    yield opening
+    async for batch in request.context.batches(keys):
+        if items := [_pick(item, columns) for item in map(show, batch) if item is not None]:
+            yield separator + json.encode(items)[1:-1]
+            separator = b","
+    yield closing
+
+
+# --- columns ---
+def _read_columns(request: ManagementRequest) -> set[str]:
+    """Return the requested fields. A part of one, as in `arguments.x-expires`, selects all of it."""
+    return {path.partition(".")[0] for path in request.query.get("columns", "").split(",") if path}
+
+
+def _pick(shown: Json, columns: set[str]) -> Json:
+    return {name: value for name, value in shown.items() if name in columns} if columns else shown
+
+
+# --- order ---
+async def _sort(request: ManagementRequest, keys: Sequence[K], show: Callable[[K], Json | None]) -> Sequence[K]:
+    if column := request.query.get("sort"):
+        path = column.split(".", 3)
+        ranked: list[tuple[tuple[int, Any], K]] = []
+        async for batch in request.context.batches(keys):
+            ranked += ((_rank(show(key), path), key) for key in batch)
+        keys = [key for _, key in sorted(ranked, key=itemgetter(0))]
+    return keys[::-1] if request.query.get("sort_reverse") == "true" else keys
+
+
+def _rank(value: Any, path: Sequence[str]) -> tuple[int, Any]:
+    """Return what sorts an item by a column. Numbers precede texts, and anything else counts as 0."""
+    for name in path:
+        value = value.get(name) if isinstance(value, dict) else None
+    return (1, value) if isinstance(value, str) else (0, value if isinstance(value, int | float) else 0)
+
+
+# --- pages ---
+def _read_paging(request: ManagementRequest) -> tuple[int, int] | None:
+    """Return the number and the size of the requested page, or None for the whole list."""
+    if "page" not in request.query:
+        return None
+    page, size = request.query["page"], request.query.get("page_size", str(_PAGE_SIZE_DEFAULT))
+    if not (_NUMBER.fullmatch(page) and _NUMBER.fullmatch(size)):
+        raise ManagementError(400, "page and page_size must be numbers, not {} and {}", page, size)
+    if int(page) < 1 or not 1 <= int(size) <= _PAGE_SIZE_MAX:
+        text = "page must be at least 1, and page_size must be from 1 to {}"
+        raise ManagementError(400, text, _PAGE_SIZE_MAX, name="invalid_pagination_parameters")
+    return int(page), int(size)
+
+
+def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
+    """Return a search for a text or a regular expression, which ignores case."""
+    if len(text) > _FILTER_CHARACTERS_MAX:
+        raise ManagementError(400, "name exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
+    if is_regex:
+        return _compile(text)
+    folded = text.lower()
+    return lambda name: folded in name.lower()
+
+
+@lru_cache(maxsize=32)
+def _compile(expression: str) -> Callable[[str], bool]:
+    """Compile with Rust's engine, whose time is linear. With Python's, one expression could stop the member."""
+    try:
+        schema = core_schema.str_schema(pattern=f"(?i){expression}", regex_engine="rust-regex")
+        return SchemaValidator(schema).isinstance_python
+    except SchemaError as error:
+        text = "name {} is not a supported regular expression; lookaround and backreferences are not supported"
+        raise ManagementError(400, text, expression) from error
