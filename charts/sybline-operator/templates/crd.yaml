@@ -366,6 +366,18 @@ spec:
                       type: integer
                       minimum: 1
                       maximum: 50000
+                management:
+                  description: >-
+                    RabbitMQ's management HTTP API, for its monitors and autoscalers. Members of a release before 0.4.0
+                    ignore it. A change triggers a rolling restart.
+                  type: object
+                  properties:
+                    enabled:
+                      description: >-
+                        Serves it on port 15671, or on 15672 if TLS is disabled. Adds the port to the NetworkPolicy, and
+                        to each Service that has the REST port.
+                      type: boolean
+                      default: false
                 scheduling:
                   description: Scheduling constraints of the members, as in a pod spec.
                   type: object
@@ -729,8 +741,8 @@ spec:
                       default: true
                     clients: &peers
                       description: >-
-                        NetworkPolicy peers that may reach the gRPC, REST and AMQP ports. If absent, all are allowed; an
-                        empty list allows none.
+                        NetworkPolicy peers that may reach the gRPC, REST, AMQP and management ports. If absent, all are
+                        allowed; an empty list allows none.
                       type: array
                       maxItems: 32
                       items:

@@ -31,6 +31,7 @@ PEER_PORT: Final = 1111
 REST_PORT: Final = 7879  # The Services' port; see `manifests.rest` for a member's.
 PORTS: Final = {"grpc": CLIENT_PORT, "http": HTTP_PORT, "peer": PEER_PORT}  # A member's ports, by name.
 AMQP_PORT_NAME: Final = "amqp"  # Only with `spec.amqp`, in pods and Services.
+MANAGEMENT_PORT_NAME: Final = "management"  # The same, with `spec.management`.
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,8 @@ CONFIG_KEY: Final = "sybline.yaml"
 # earlier releases would reject, because `spec.image` may name any release. They never cause a restart.
 OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
 _OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"))
-# This section is in that file too, so that it stops no member of an earlier release. It does cause a restart.
-_AMQP: Final = "amqp"
+# These sections are in that file too, so that they stop no member of an earlier release. They do cause a restart.
+_LISTENERS: Final = ("amqp", "management")
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
 DATA_DIRECTORY: Final = "/data/sybline"
 PEER_DIRECTORY: Final = "/etc/sybline/peer"
@@ -43,7 +43,8 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
     return {
         **chosen,
         **({} if may_share_http_port(spec) else {"rest": {"on_http_port": False, **rest}}),
-        **({_AMQP: spec.amqp.model_dump(exclude_defaults=True)} if spec.amqp.enabled else {}),
+        **({"amqp": spec.amqp.model_dump(exclude_defaults=True)} if spec.amqp.enabled else {}),
+        **({"management": spec.management.model_dump()} if spec.management.enabled else {}),
         "listen": {"rest_port": rest_port(spec)},
         "member": {
             "cluster_id": wanted.names.cluster_id,
@@ -96,7 +97,7 @@ def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -
     It is None if there is no template yet. If the spec's live settings are invalid together with them, those of the
     `present` file are kept.
     """
-    restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key != _AMQP}
+    restart = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key not in _LISTENERS}
     for live in (_part(broker_settings(wanted), live=True), _part(_read(present), live=True)):
         tree = _merged(restart, live)
         if _is_usable(tree):
@@ -127,7 +128,7 @@ def _part(settings: Mapping[str, Any], *, live: bool) -> Json:
 
 def _optional_file(wanted: Wanted, starting_with: Json | None) -> str:
     settings = broker_settings(wanted)
-    tree: Json = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key == _AMQP}
+    tree: Json = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key in _LISTENERS}
     for section, name in _OPTIONAL_KEYS:
         if name in (settings.get(section) or {}):
             tree.setdefault(section, {})[name] = settings[section][name]

@@ -62,7 +62,7 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         "scheduling": scheduling,
         "extras": extras,
         **({"definitions": definitions} if definitions else {}),
-        **({"amqp": settings["amqp"]} if "amqp" in settings else {}),
+        **{section: settings[section] for section in spec.optional_ports},
     }
     return MadeOf(
         spec=digest(written),

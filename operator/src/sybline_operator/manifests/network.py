@@ -8,7 +8,16 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests.backup import BACKUP
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.rest import is_on_client_service, rest_port
-from sybline_operator.names import AMQP_PORT_NAME, CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, PORTS, REST_PORT
+from sybline_operator.names import (
+    AMQP_PORT_NAME,
+    CLIENT_PORT,
+    HTTP_PORT,
+    MANAGEMENT_PORT_NAME,
+    OPERATOR_LABELS,
+    PEER_PORT,
+    PORTS,
+    REST_PORT,
+)
 
 POLICY: Final = ("networking.k8s.io/v1", "NetworkPolicy")
 NAMESPACE_LABEL: Final = "kubernetes.io/metadata.name"  # Kubernetes sets it on every namespace
@@ -30,13 +39,17 @@ def _rest_port(wanted: Wanted) -> Json:
     return {"name": "rest", "port": REST_PORT, "targetPort": target, "protocol": "TCP", "appProtocol": protocol}
 
 
-def _amqp_ports(wanted: Wanted) -> list[Json]:
-    """Return the AMQP port, if any. Its target is a name, so that a rollout sends no client to a pod without it."""
-    port, protocol = wanted.spec.amqp_port, _protocol(wanted, plain="tcp")
+def _optional_port(wanted: Wanted, name: str, *, plain: str) -> list[Json]:
+    """Return a port if it is enabled. Its target is a name, so that a rollout sends no client to a pod without it."""
+    port, protocol = wanted.spec.optional_ports.get(name), _protocol(wanted, plain=plain)
     if port is None:
         return []
-    name = AMQP_PORT_NAME
     return [{"name": name, "port": port, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}]
+
+
+def _api_ports(wanted: Wanted) -> list[Json]:
+    """Return the ports of the HTTP APIs."""
+    return [_rest_port(wanted), *_optional_port(wanted, MANAGEMENT_PORT_NAME, plain="http")]
 
 
 def peer_service(wanted: Wanted) -> Json:
@@ -55,8 +68,8 @@ def peer_service(wanted: Wanted) -> Json:
                 # Without appProtocol, a mesh takes the name for the protocol, and so expects plaintext.
                 _grpc_port(wanted),
                 {**_port("http"), "appProtocol": _protocol(wanted, plain="http")},
-                _rest_port(wanted),
-                *_amqp_ports(wanted),
+                *_api_ports(wanted),
+                *_optional_port(wanted, AMQP_PORT_NAME, plain="tcp"),
             ],
         },
     }
@@ -79,8 +92,8 @@ def client_service(wanted: Wanted, *, is_open: bool = True) -> Json:
             **({"loadBalancerSourceRanges": [_range(each) for each in ranges]} if ranges else {}),
             "ports": [
                 _grpc_port(wanted),
-                *([_rest_port(wanted)] if is_on_client_service(wanted.spec) else []),
-                *_amqp_ports(wanted),
+                *(_api_ports(wanted) if is_on_client_service(wanted.spec) else []),
+                *_optional_port(wanted, AMQP_PORT_NAME, plain="tcp"),
             ],
         },
     }
@@ -115,7 +128,7 @@ def network_policy(wanted: Wanted) -> Json:
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
     beside = _sidecar_ports(wanted)
-    amqp = [_tcp(each["port"]) for each in _amqp_ports(wanted)]
+    enabled = [_tcp(port) for port in wanted.spec.optional_ports.values()]
     return {
         "apiVersion": POLICY[0],
         "kind": POLICY[1],
@@ -128,7 +141,7 @@ def network_policy(wanted: Wanted) -> Json:
                 {"from": [members, *_operator(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
                 *([{"from": [_console(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.console.enabled else []),
                 *([{"from": [_backups(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.backup else []),
-                *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *amqp, *beside]),
+                *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *enabled, *beside]),
                 *_rules_for(allowed.metrics, [_tcp(HTTP_PORT), *beside]),
             ],
         },

@@ -245,8 +245,7 @@ def _anti_affinity(wanted: Wanted) -> Json:
 
 
 def _container(wanted: Wanted) -> Json:
-    names, amqp = wanted.names, wanted.spec.amqp_port
-    ports = PORTS if amqp is None else {**PORTS, AMQP_PORT_NAME: amqp}
+    names, ports = wanted.names, {**PORTS, **wanted.spec.optional_ports}
     return {
         "name": BROKER,
         "image": wanted.image,

@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from sybline.config import ConfigError, check_tree
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_more
-from sybline_operator.names import AMQP_PORT_NAME, Names
+from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
@@ -31,6 +31,7 @@ OWNED_KEYS: Final = {
     "passwords": "a pepper here could be read in a ConfigMap: name a Secret in spec.pepperSecretRef",
     "redis": "spec.sessions.redis says how to reach it",
     "amqp": "spec.amqp also opens the port in the Services and the NetworkPolicy",
+    "management": "spec.management also opens the port in the Services and the NetworkPolicy",
 }
 # Single keys of sections whose other keys belong to the user.
 _OWNED_SESSION_KEYS: Final = ("store", "realm")
@@ -87,7 +88,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
         )
     problems += _check_backup(spec)
     problems += _check_service(spec.service)
-    problems += _check_amqp(spec)
+    problems += _check_optional_ports(spec)
     problems += _check_peers("clients", spec.network_policy.clients)
     problems += _check_peers("metrics", spec.network_policy.metrics)
     problems += _check_additions(spec)
@@ -203,17 +204,15 @@ def _check_service(service: Service) -> Iterator[str]:
     yield from _check_ranges("spec.service.loadBalancerSourceRanges", service.load_balancer_source_ranges)
 
 
-def _check_amqp(spec: ClusterSpec) -> Iterator[str]:
-    """Yield sidecars that have the AMQP port. It is reserved only while in use, because older specs may have it."""
-    if not spec.amqp.enabled:
-        return
-    for container in spec.pod_template.containers:
-        ports = container.get("ports", ())
-        if any(port["containerPort"] == spec.amqp_port or port.get("name") == AMQP_PORT_NAME for port in ports):
-            yield (
-                f"spec.podTemplate.containers.{container['name']}: with spec.amqp, the port {spec.amqp_port} and the "
-                f"port name {AMQP_PORT_NAME} are the broker's"
-            )
+def _check_optional_ports(spec: ClusterSpec) -> Iterator[str]:
+    """Yield sidecars that have an enabled port. It is reserved only while in use, because older specs may have it."""
+    for name, number in spec.optional_ports.items():
+        for container in spec.pod_template.containers:
+            if any(port["containerPort"] == number or port.get("name") == name for port in container.get("ports", ())):
+                yield (
+                    f"spec.podTemplate.containers.{container['name']}: with spec.{name}, the port {number} and the "
+                    f"port name {name} are the broker's"
+                )
 
 
 def _check_ranges(where: str, ranges: Iterable[str]) -> Iterator[str]:

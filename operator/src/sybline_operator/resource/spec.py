@@ -6,8 +6,9 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import BeforeValidator, Field
 
-from sybline.addresses import default_amqp_port
+from sybline.addresses import default_amqp_port, default_management_port
 from sybline_operator.json_object import Json
+from sybline_operator.names import AMQP_PORT_NAME, MANAGEMENT_PORT_NAME
 from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.part import Duration, Part, SecretKeyRef, TimeZone
@@ -80,6 +81,12 @@ class Amqp(Part):
     enabled: bool = False
     virtual_host: str = "/"
     max_connections: int | None = None  # None means the broker's default.
+
+
+class Management(Part):
+    """RabbitMQ's management API. The fields are the broker's settings of the same names."""
+
+    enabled: bool = False
 
 
 class Scheduling(Part):
@@ -210,6 +217,7 @@ class ClusterSpec(Part):
     sessions: Sessions = Sessions()
     service: Service = Service()
     amqp: Amqp = Amqp()
+    management: Management = Management()
     scheduling: Scheduling = Scheduling()
     pod_template: PodTemplate = PodTemplate()
     tls: Tls = Tls()
@@ -224,9 +232,13 @@ class ClusterSpec(Part):
     paused: bool = False
 
     @property
-    def amqp_port(self) -> int | None:
-        """Return the AMQP port of members and Services, or None if AMQP is off."""
-        return default_amqp_port(has_tls=self.tls.enabled) if self.amqp.enabled else None
+    def optional_ports(self) -> dict[str, int]:
+        """Return the enabled ports of members and Services, by name. Each name is also that of a field."""
+        has_tls = self.tls.enabled
+        return {
+            **({AMQP_PORT_NAME: default_amqp_port(has_tls=has_tls)} if self.amqp.enabled else {}),
+            **({MANAGEMENT_PORT_NAME: default_management_port(has_tls=has_tls)} if self.management.enabled else {}),
+        }
 
 
 def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:

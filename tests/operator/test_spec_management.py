@@ -1,0 +1,49 @@
+"""`spec.management`: it opens one port on request, and stops no member of an earlier release."""
+
+from pathlib import Path
+
+import pytest
+
+from sybline_operator.json_object import Json
+from sybline_operator.manifests.configuration import CONFIG_KEY
+from sybline_operator.planning.restarts import Cause, assess_restart
+from sybline_operator.resource.parsing import SpecError, parse_spec
+from sybline_operator.resource.spec import Restarts
+from tests.operator.desired import wanted
+from tests.operator.planning.test_restarts import NOON, running, wish
+from tests.operator.test_spec_amqp import ON, SHOP, files, member_settings, objects
+
+
+@pytest.mark.parametrize(("tls", "port", "protocol"), [({}, 15671, "tls"), ({"mode": "Disabled"}, 15672, "http")])
+def test_members_services_and_the_policy_agree_on_the_port(tls: Json, port: int, protocol: str, tmp_path: Path) -> None:
+    desired = wanted(management=ON, tls=tls, networkPolicy={"clients": [SHOP]})
+    template, clients, peers, policy, _ = objects(desired)
+    assert member_settings(desired, tmp_path).management_port == port
+    name = "management"
+    assert {"name": name, "containerPort": port, "protocol": "TCP"} in template["spec"]["containers"][0]["ports"]
+    served = {"name": name, "port": port, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}
+    assert [served in service["spec"]["ports"] for service in (clients, peers)] == [True, True]
+    rules = policy["spec"]["ingress"]
+    assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": port} in rule["ports"]] == [[SHOP]]
+
+
+@pytest.mark.parametrize("rest", [{}, {"rest": True}])
+def test_a_load_balancer_has_the_port_only_together_with_rest(rest: Json) -> None:
+    clients = objects(wanted(management=ON, service={"type": "LoadBalancer", **rest}))[1]
+    assert ("management" in [port["name"] for port in clients["spec"]["ports"]]) == bool(rest)
+
+
+def test_only_enabling_it_restarts_the_members_and_the_main_file_stays() -> None:
+    assert objects(wanted(management={"enabled": False})) == objects(wanted())
+    pending = assess_restart(wish(wanted(management=ON)), running(wanted()), Restarts(), approved_with="", now=NOON)
+    assert pending is not None
+    assert (pending.cause, pending.changes) == (Cause.SPEC, ("config: management.enabled",))
+    assert files(wanted(management=ON))[CONFIG_KEY] == files(wanted())[CONFIG_KEY]
+
+
+def test_the_setting_and_the_port_are_the_operators() -> None:
+    with pytest.raises(SpecError, match=r"spec\.config\.management is set by the operator"):
+        parse_spec({"config": {"management.enabled": True}})
+    pods = {"containers": [{"name": "bridge", "image": "bridge:1", "ports": [{"containerPort": 15671}]}]}
+    with pytest.raises(SpecError, match=r"with spec\.management, the port 15671"):
+        parse_spec({"podTemplate": pods, "management": ON})
