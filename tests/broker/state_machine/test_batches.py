@@ -198,7 +198,7 @@ def test_a_broken_stream_fails_only_its_own_message(replicas: Replicas) -> None:
     poisoned, healthy = stream_of(root, "one"), stream_of(root, "other")
     replicas.apply(ConsumerBatch((first_lease(poisoned, root), first_lease(healthy, root))))
     replicas.apply(ConsumerBatch((CloseSession(poisoned, is_broken=True), CloseSession(healthy))))
-    assert [each.delivery_count for each in replicas.machine.peek("q", 0)] == [1, 0]
+    assert [each.failures for each in replicas.machine.peek("q", 0)] == [1, 0]
 
 
 def test_one_command_renews_the_leases_of_one_process_between_two_ids(replicas: Replicas) -> None:

@@ -96,7 +96,7 @@ class Comparison:
             assert peeked.position & COPY, where
             message.id = peeked.position
         assert (peeked.position, peeked.size_bytes) == (message.id, message.size), where
-        assert (peeked.delivery_count, peeked.acquired_count) == (message.failures, message.leases), where
+        assert (peeked.failures, peeked.acquired_count) == (message.failures, message.leases), where
         assert peeked.holder == (message.holder if message.state == LEASED else b""), where
         deaths = () if peeked.facts is None else peeked.facts.history()
         assert tuple((each.queue, each.reason, each.count) for each in deaths) == message.deaths, where

@@ -26,7 +26,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
         wall_ms = {each: to_wall(each) for each in set(times_ms)}  # The rows of one entry share a time.
         response.published_ms.extend([wall_ms[each] for each in times_ms])
     for row in rows:
-        if row.delivery.delivery_count or row.delivery.acquired_count > 1:
+        if row.delivery.failures or row.delivery.acquired_count > 1:
             _add_attempts(rows, response)
             break
     if any(read.headers):
@@ -40,7 +40,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
 
 
 def _add_attempts(rows: Sequence[Row], response: pb.ConsumeResponse) -> None:
-    failures = [row.delivery.delivery_count for row in rows]
+    failures = [row.delivery.failures for row in rows]
     if any(failures):
         response.failures.extend(failures)
     deliveries = [row.delivery.acquired_count for row in rows]
@@ -79,7 +79,7 @@ def show_dead_letter(facts: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLe
     return pb.DeadLetter(
         queue=facts.queue,
         reason=facts.reason,
-        failures=facts.delivery_count,
+        failures=facts.failures,
         first_failed_ms=facts.first_failed_ms and to_wall(facts.first_failed_ms),
         last_failed_ms=facts.last_failed_ms and to_wall(facts.last_failed_ms),
         deaths=(

@@ -139,7 +139,7 @@ class Delivery(Stored, frozen=True):
     position: int
     count: int
     size_bytes: int  # see `sizes.py`
-    delivery_count: int  # failed attempts so far
+    failures: int  # failed attempts so far
     acquired_count: int  # leases granted so far, this one included
 
 

@@ -91,7 +91,7 @@ def test_the_consumers_of_a_lapsed_connection_end_with_it_and_count_a_failed_att
     assert positions_of(lease(replicas, login, "one"))
     replicas.tick(limits.SUBSCRIPTION_MS)
     assert [each.consumer for each in replicas.machine.sessions()] == [replicas.root.consumer]
-    assert [each.delivery_count for each in replicas.machine.peek("q", -1)] == [1]
+    assert [each.failures for each in replicas.machine.peek("q", -1)] == [1]
 
 
 @pytest.mark.parametrize("way", ["closed", "ended", "new password", "user deleted"])

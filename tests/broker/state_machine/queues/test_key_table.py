@@ -86,7 +86,7 @@ def test_delayed_ranges_find_the_earliest_and_are_stored_as_other_ranges(seed, m
             part = delayed.earliest() if choice < 0.3 else part
             delayed.remove(part)
             model = {each: values for each, values in model.items() if not part.key <= each < part.end}
-        assert {n: (s.deadline_ms, s.delivery_count) for s in delayed for n in range(s.key, s.end)} == model
+        assert {n: (s.deadline_ms, s.failures) for s in delayed for n in range(s.key, s.end)} == model
         earliest = delayed.earliest()
         expected = min(((values[0], key) for key, values in model.items()), default=None)
         assert (earliest and (earliest.deadline_ms, earliest.key)) == expected

@@ -88,9 +88,7 @@ class MessageAdministration:
 
     async def _read(self, call: Call, queue: str, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes, Label]]:
         """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
-        deliveries = [
-            Delivery(each.position, 1, each.size_bytes, each.delivery_count, each.acquired_count) for each in page
-        ]
+        deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
         return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
 
@@ -100,7 +98,7 @@ class MessageAdministration:
             state=_STATES[peeked.state],
             body=body,
             size=peeked.size_bytes,
-            failures=peeked.delivery_count,
+            failures=peeked.failures,
             age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
             headers=read_header_set(headers) if headers else None,
             dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_time(self._parts)),

@@ -102,7 +102,7 @@ class _Messaging:
                     priority=label.priority,
                     group=label.group,
                     published_ms=to_wall(row.published_ms),
-                    failures=row.delivery.delivery_count,
+                    failures=row.delivery.failures,
                     deliveries=row.delivery.acquired_count,
                     dead_letter=None if facts is None else show_dead_letter(facts, to_wall),
                 )

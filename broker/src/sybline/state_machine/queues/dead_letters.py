@@ -154,7 +154,7 @@ def _facts(state: State, queue: Queue, span: MessageRange, key: int, reason: str
     route = None if earlier is None else earlier.route
     if queue.policy.routes_dead_letters:
         route = queue.policy.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
-    failures = span.delivery_count, span.first_failed_ms, span.last_failed_ms
+    failures = span.failures, span.first_failed_ms, span.last_failed_ms
     return DeadLetterInfo(queue.name, reason, *failures, deaths, route)
 
 

@@ -28,7 +28,7 @@ class DeadLetterInfo(Stored, frozen=True):
 
     queue: str  # the queue it came from
     reason: str
-    delivery_count: int  # The failed attempts in that queue.
+    failures: int  # The failed attempts in that queue.
     first_failed_ms: int  # It is 0 if no attempt failed.
     last_failed_ms: int
     deaths: tuple[Death, ...] = ()  # It is empty for a first death, which the other fields describe.

@@ -332,11 +332,9 @@ def _drop_fresh(queue: Queue, taken: list[tuple[MessageRange, int]]) -> None:
 
 def _deliveries(queue: Queue, spans: list[MessageRange]) -> list[Delivery]:
     if not queue.moves:
-        return [
-            Delivery(each.key, each.count, each.size_bytes, each.delivery_count, each.acquired_count) for each in spans
-        ]
+        return [Delivery(each.key, each.count, each.size_bytes, each.failures, each.acquired_count) for each in spans]
     return [
-        Delivery(part.position, part.messages, each.size_bytes, each.delivery_count, each.acquired_count)
+        Delivery(part.position, part.messages, each.size_bytes, each.failures, each.acquired_count)
         for each in spans
         for part in queue.moves.by_key(each.key, each.count)
     ]
@@ -469,7 +467,7 @@ def _batch_max(state: State, queue: Queue, unacked: int) -> int:
 def _cut(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
     """Shorten the range to what this command may still fail, and return the cost. The rest stays leased."""
     limit = requeuing.delivery_limit(state, queue)
-    if not queue.has_dead_letter_target or limit is None or span.delivery_count + 1 < limit:
+    if not queue.has_dead_letter_target or limit is None or span.failures + 1 < limit:
         return 1
     span.count = min(span.count, budget)  # Each message is moved separately.
     return span.count

@@ -28,7 +28,7 @@ class Peeked(Struct, frozen=True):
     position: int  # The message id that clients see.
     state: str
     size_bytes: int
-    delivery_count: int  # failed attempts
+    failures: int  # failed attempts
     acquired_count: int  # leases granted
     entered_ms: int  # log time, to the second
     facts: DeadLetterInfo | None  # The dead-letter metadata, if any.
@@ -52,7 +52,7 @@ def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> I
                 key if moved is None else moved.position,
                 state,
                 queue.body_bytes(key, 1, span.size_bytes),
-                span.delivery_count,
+                span.failures,
                 span.acquired_count,
                 span.entered_s * 1000,
                 None if moved is None else moved.facts,

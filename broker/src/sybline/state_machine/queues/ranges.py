@@ -41,7 +41,7 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
     count: int
     size_bytes: int
     entered_s: int
-    delivery_count: int = 0  # failed attempts
+    failures: int = 0  # failed attempts
     acquired_count: int = 0  # leases granted
     holder: bytes = b""
     deadline_ms: int = 0  # When the lease expires.
@@ -111,7 +111,7 @@ class RangeChunk(Paged):
 
     def _row(self, span: MessageRange) -> bytes:
         history = _HISTORY.pack(
-            span.delivery_count,
+            span.failures,
             span.acquired_count,
             span.holder,
             span.deadline_ms,

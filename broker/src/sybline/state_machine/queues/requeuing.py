@@ -52,11 +52,11 @@ def fail(
     """
     queue.counters.returned += span.count
     span.deadline_ms, span.since_ms = 0, batch_max
-    span.delivery_count = min(span.delivery_count + 1, ATTEMPTS_MAX)
+    span.failures = min(span.failures + 1, ATTEMPTS_MAX)
     span.last_failed_ms = state.now_ms
     span.first_failed_ms = span.first_failed_ms or state.now_ms
     limit = delivery_limit(state, queue)
-    if limit is None or span.delivery_count < limit:
+    if limit is None or span.failures < limit:
         retry(state, queue, span, delay_ms)
     elif queue.has_dead_letter_target:
         dead_letter(state, queue, span, DELIVERY_LIMIT)
@@ -76,7 +76,7 @@ def retry(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> 
     step = -(-span.count // _JITTERED_PARTS_MAX) if policy.retry_jitter_percent else span.count
     for key in range(span.key, span.end, step):
         part = _part(span, key, min(key + step, span.end))
-        requeue_after(state, queue, part, backoff_ms(policy, span.delivery_count, key))
+        requeue_after(state, queue, part, backoff_ms(policy, span.failures, key))
 
 
 def backoff_ms(policy: QueuePolicy, failures: int, key: int) -> int:
