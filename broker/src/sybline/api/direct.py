@@ -20,9 +20,9 @@ def try_read(context: Context) -> bytes | None:
     return None if read is None else read()
 
 
-def find_try_write(context: Context) -> Callable[[bytes], bool]:
-    """Return a function that sends a response, or returns False if that needs `write`. No `write` may be pending."""
-    return getattr(context, "try_write", lambda _response: False)
+def find_try_write(context: Context) -> Callable[[bytes], bool] | None:
+    """Return the function that sends a response, or returns False if that needs `write`. No write may be pending."""
+    return getattr(context, "try_write", None)
 
 
 def read_each(context: Context, take: Take) -> Awaitable[bool]:

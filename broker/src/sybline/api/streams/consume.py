@@ -261,7 +261,7 @@ class ConsumeStream:
             return partial(self._read_and_send, deliveries)
         response = self._encode(rows)
         self._consumer.sent(rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages)
-        return None if self._try_write(response) else partial(self._call.context.write, response)
+        return None if self._try_write and self._try_write(response) else partial(self._call.context.write, response)
 
     async def _read_and_send(self, deliveries: Sequence[Delivery]) -> None:
         queue, write = self._consumer.queue, self._call.context.write

@@ -218,8 +218,9 @@ class PublishStream:
         frame.outcome = outcome
         if frame.memory is not None:
             frame.memory.release()
-        is_plain = type(outcome) is Enqueued and not frame.rejected and len(self._frames) == 1
-        if is_plain and self._confirmer.is_waiting and self._try_write(_encode(frame.last)):
+        is_plain = type(outcome) is Enqueued and not frame.rejected
+        send = self._try_write
+        if send and is_plain and len(self._frames) == 1 and self._confirmer.is_waiting and send(_encode(frame.last)):
             self._frames.clear()
             self._frames_bytes, self._confirmed = 0, frame.last
             self._reader.wake()
