@@ -170,6 +170,7 @@ async def test_a_stream_that_is_not_read_gets_no_credit_and_blocks_no_other(api:
         window, sent, other, quiet = raw.settings.get(INITIAL_WINDOW_SIZE, h2.WINDOW_BYTES), 0, 1, 0
         while quiet < 5:
             size = min(window + raw.windows[1], h2.WINDOW_BYTES + raw.windows[0] - 3 * other - 99, len(frames)) - sent
+            size = min(size, 32 * limits.KIB)  # The handler keeps up until it stops, so that the result is steady.
             quiet = 0 if size > 0 else quiet + 1
             if size > 0:
                 raw.send(h2.data(1, frames[sent : sent + size], ends=False))

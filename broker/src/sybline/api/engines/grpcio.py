@@ -15,6 +15,8 @@ from sybline.addresses import join_address
 from sybline.api.engines.interface import PING_STRIKES_MAX, Listener
 
 _PORT_POLL_S: Final = 0.01
+# Calls that have arrived but not started. gRPC fails the excess with CANCELLED, as if the client had gone.
+_PENDING_CALLS_MAX: Final = limits.CALLS_AT_ONCE_MAX
 
 
 def list_options(listener: Listener) -> dict[str, int]:
@@ -28,9 +30,8 @@ def list_options(listener: Listener) -> dict[str, int]:
         "grpc.max_concurrent_streams": limits.CALLS_PER_CONNECTION_MAX,
         # gRPC counts a call until its trailers are sent, so it would reject clients that use exactly the limit.
         "grpc.http.overload_protection": 0,
-        # Calls that have arrived but not started. gRPC fails the excess with CANCELLED, as if the client had gone.
-        "grpc.server.max_pending_requests": limits.CALLS_AT_ONCE_MAX,
-        "grpc.server.max_pending_requests_hard_limit": limits.CALLS_AT_ONCE_MAX,
+        "grpc.server.max_pending_requests": _PENDING_CALLS_MAX,
+        "grpc.server.max_pending_requests_hard_limit": _PENDING_CALLS_MAX,
         # gRPC also cancels a call that has not started after this time. The call's deadline must expire first.
         "grpc.server_max_unrequested_time_in_server": int(limits.CONNECTION_GRACE_S),
         "grpc.enable_channelz": 0,  # Nothing reads its counters.
