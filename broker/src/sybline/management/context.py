@@ -44,13 +44,13 @@ class ManagementContext:
     needs_certificate: bool = False
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
-    async def batches(self, items: Iterable[T]) -> AsyncIterator[list[T]]:
+    async def batches(self, items: Iterable[T], size: int = _BATCH_ITEMS) -> AsyncIterator[list[T]]:
         """Yield items in batches. However many requests do so, the loop runs one batch in each of its turns.
 
         The state may change between two batches.
         """
         remaining = iter(items)
-        while batch := list(islice(remaining, _BATCH_ITEMS)):
+        while batch := list(islice(remaining, size)):
             yield batch
             async with self._turn:
                 await asyncio.sleep(0)
@@ -89,10 +89,10 @@ class ManagementRequest:
         """Check a permission. That needs no leader unless the local state denies it."""
         await self.context.services.gate.admit(self.call, action)
 
-    async def select(self, items: Iterable[T], is_wanted: Callable[[T], object]) -> list[T]:
+    async def select(self, items: Iterable[T], is_wanted: Callable[[T], object], size: int = _BATCH_ITEMS) -> list[T]:
         """Return the wanted items, without pausing the loop. `is_wanted` may check the user's permissions."""
         selected: list[T] = []
-        async for batch in self.context.batches(items):
+        async for batch in self.context.batches(items, size):
             self._check_session()
             selected += filter(is_wanted, batch)
         self._check_session()

@@ -6,16 +6,16 @@ neither pauses the loop nor stays in memory.
 
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
-from functools import lru_cache
 from operator import itemgetter
 from typing import Any, Final, TypeVar
 
 from msgspec import json
-from pydantic_core import SchemaError, SchemaValidator, core_schema
 from starlette.responses import Response, StreamingResponse
 
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import ManagementError
+from sybline.management.name_filter import compile_search
+from sybline.service.errors import Word
 
 K = TypeVar("K")
 _JSON: Final = "application/json"
@@ -23,6 +23,7 @@ _HEADERS: Final = {"cache-control": "no-cache"}
 _PAGE_SIZE_DEFAULT: Final = 100
 _PAGE_SIZE_MAX: Final = 500
 _FILTER_CHARACTERS_MAX: Final = 1_000
+_FILTER_BATCH_ITEMS: Final = 4  # The most costly expressions take milliseconds for a long name.
 _NUMBER: Final = re.compile(r"-?[0-9]{1,9}")
 
 
@@ -45,7 +46,7 @@ async def respond_with_list(
     paging = None if name_of is None else _read_paging(request)
     if name_of is not None and paging is not None and request.query.get("name"):
         matches = _build_filter(request.query["name"], is_regex=request.query.get("use_regex") == "true")
-        keys = await request.select(keys, lambda key: matches(name_of(key)))
+        keys = await request.select(keys, lambda key: matches(name_of(key)), _FILTER_BATCH_ITEMS)
     keys = await _sort(request, keys, show)
     opening, closing = b"[", b"]"
     if paging is not None:
@@ -118,17 +119,9 @@ def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
     if len(text) > _FILTER_CHARACTERS_MAX:
         raise ManagementError(400, "name exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
     if is_regex:
-        return _compile(text)
+        try:
+            return compile_search(text)
+        except ValueError as error:
+            raise ManagementError(400, "name {} is no usable regular expression: {}", text, Word(error)) from error
     folded = text.lower()
     return lambda name: folded in name.lower()
-
-
-@lru_cache(maxsize=32)
-def _compile(expression: str) -> Callable[[str], bool]:
-    """Compile with Rust's engine, whose time is linear. With Python's, one expression could stop the member."""
-    try:
-        schema = core_schema.str_schema(pattern=f"(?i){expression}", regex_engine="rust-regex")
-        return SchemaValidator(schema).isinstance_python
-    except SchemaError as error:
-        text = "name {} is not a supported regular expression; lookaround and backreferences are not supported"
-        raise ManagementError(400, text, expression) from error
