@@ -21,7 +21,7 @@ def build_management(
 ) -> tuple[ASGIApp, Callable[[], Coroutine[None, None, None]]]:
     """Return the application, and the function that samples its rates. `build_app` adds probes and metrics."""
     from sybline.management.app import build_routes, route_by_raw_path  # Imported lazily to save memory.
-    from sybline.management.context import Listener, ManagementContext
+    from sybline.management.context import ListeningPort, ManagementContext
     from sybline.management.rates import MessageRates
 
     has_tls = settings.tls.enabled
@@ -35,7 +35,9 @@ def build_management(
         virtual_host=settings.amqp.virtual_host,
         resources=resources,
         started_s=services.parts.clock.monotonic_s(),
-        listeners=tuple(Listener(name, settings.listen.host, port) for name, port in ports.items() if port is not None),
+        listeners=tuple(
+            ListeningPort(name, settings.listen.host, port) for name, port in ports.items() if port is not None
+        ),
         needs_certificate=has_tls and settings.tls.client_auth == "required",
     )
     rates = MessageRates(context)

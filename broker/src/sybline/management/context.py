@@ -23,7 +23,7 @@ _BATCH_ITEMS: Final = 200  # The most costly items, queues, take a few milliseco
 
 
 @dataclass(frozen=True, slots=True)
-class Listener:
+class ListeningPort:
     """A port of this member."""
 
     protocol: str  # RabbitMQ's name for it
@@ -40,7 +40,7 @@ class ManagementContext:
     virtual_host: str
     resources: Callable[[], ResourceUse]
     started_s: float  # on the member's monotonic clock
-    listeners: tuple[Listener, ...] = ()
+    listeners: tuple[ListeningPort, ...] = ()
     needs_certificate: bool = False
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
