@@ -1,7 +1,6 @@
 """One gRPC call in raw HTTP/2 frames, to send exactly the headers of an old client and to see the compressed flag.
 
-Headers are sent as HPACK literals without indexing or Huffman coding; received header blocks are skipped, so the
-status is not known: only whether messages came, and how.
+Headers are sent as HPACK literals without indexing or Huffman coding.
 """
 
 import asyncio
@@ -9,6 +8,8 @@ import contextlib
 import struct
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
+
+import hpack
 
 from tests.support.connections import dialled
 from tests.support.waiting import HANG_S
@@ -21,10 +22,10 @@ _WINDOW_BYTES = 1 << 30
 
 @dataclass
 class RawAnswer:
-    """The data frames of an answer, put together."""
+    """The data frames of a response, joined, and its headers and trailers."""
 
     data: bytes = b""
-    header_blocks: list[bytes] = field(default_factory=list)
+    headers: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_compressed(self) -> bool:
@@ -118,6 +119,7 @@ def _header_block(address: str, method: str, headers: Sequence[tuple[str, str]])
 
 async def _read_answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> RawAnswer:
     answer = RawAnswer()
+    decoder = hpack.Decoder()
     while True:
         head = await reader.readexactly(9)
         length, kind, flags = int.from_bytes(head[:3], "big"), head[3], head[4]
@@ -130,7 +132,7 @@ async def _read_answer(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
         elif kind == _DATA:
             answer.data += payload
         elif kind == _HEADERS:
-            answer.header_blocks.append(payload)
+            answer.headers.update(decoder.decode(payload))
         if kind in (_RST, _GOAWAY):
             raise ConnectionError(f"the server ended the call: frame {kind}, {payload!r}")
         if stream == 1 and kind in (_DATA, _HEADERS) and flags & _END_STREAM:

@@ -149,10 +149,10 @@ async def test_reflection_lists_what_is_served(channel: grpc.aio.Channel) -> Non
 
 
 async def test_reflection_can_be_switched_off() -> None:
-    async with serving_api(reflection=False) as api, Client(api.address) as client:
-        with pytest.raises(grpc.aio.AioRpcError) as info:
-            await reflected(client.channel)
-        assert info.value.code() == grpc.StatusCode.UNIMPLEMENTED
+    """The call is raw, because grpc.aio reports INTERNAL if a stream's status overtakes its first write."""
+    async with serving_api(reflection=False) as api:
+        answer = await raw_unary(api.address, "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", b"", [])
+    assert answer.headers["grpc-status"] == "12"  # UNIMPLEMENTED
 
 
 # --- the end ---

@@ -111,14 +111,14 @@ def test_an_error_brings_its_traceback_in_one_field(lines: Lines) -> None:
 async def test_a_token_that_is_not_text_is_refused_without_a_line(lines: Lines, headers: list[tuple[str, str]]) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/CreateQueue", b"", headers)
-    assert b"no valid auth token provided" in answer.header_blocks[-1]
+    assert "no valid auth token provided" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
 async def test_a_password_that_is_not_text_is_refused_without_a_line(lines: Lines) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/Login", b"\x0a\x07sybline\x12\x02a\xff", [])
-    assert b"request is malformed" in answer.header_blocks[-1]
+    assert "request is malformed" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
